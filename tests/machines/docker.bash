@@ -47,9 +47,9 @@ boot_docker_machines() {
     install_package "$PACKAGE" >installation
 }
 
-# The invitations pass the flag on.
+# The invitations pass the flag and the option on.
 create_cluster_for_containers() {
-    on keel1 keelfs setup --containers
+    on keel1 keelfs setup --containers -o write-behind
     on keel1 keelfs invite | on keel2 keelfs setup --invitation -
     on keel1 keelfs invite | on keel3 keelfs setup --invitation -
     on keel1 keelfs invite --client | on web keelfs setup --invitation -
@@ -73,6 +73,11 @@ set_up_without_flag() {
 }
 
 add_flag() {
+    local machine
+    # The remounts that follow apply this option too.
+    for machine in "${machines[@]}"; do
+        on "$machine" keelfs setup -o write-behind &>>installation
+    done
     follow_doctor keel1 'worker.* uses the mount'
     follow_with_ssh 'Preparing the machines'
 }

@@ -20,20 +20,21 @@ use_witness() {
     has_witness=yes
 }
 
+# Each machine has options of its own, so `defaults` declines those of the invitation.
 create_cluster() {
     on keel1 keelfs setup -o "${mount_options[keel1]}"
-    on keel1 keelfs invite | on keel2 keelfs setup --invitation - -o "${mount_options[keel2]}"
+    on keel1 keelfs invite | on keel2 keelfs setup --invitation - -o "defaults,${mount_options[keel2]}"
     if [ -n "${joining_rate-}" ]; then
         on keel1 dd if=/dev/urandom of=/srv/shared/large bs=1M count=32 conv=fsync status=none
         set_rate keel3 "$joining_rate"
     fi
-    on keel1 keelfs invite ${has_witness:+--witness} | on keel3 keelfs setup --invitation - -o "${mount_options[keel3]}" 2>&1 | tee joined
+    on keel1 keelfs invite ${has_witness:+--witness} | on keel3 keelfs setup --invitation - -o "defaults,${mount_options[keel3]}" 2>&1 | tee joined
     if [ -n "${joining_rate-}" ]; then
         grep -q '^catching up: ' joined
         set_rate keel3 "$link_rate"
         on keel1 rm /srv/shared/large
     fi
-    on keel1 keelfs invite --client | on web keelfs setup --invitation - -o "${mount_options[web]}"
+    on keel1 keelfs invite --client | on web keelfs setup --invitation - -o "defaults,${mount_options[web]}"
 }
 
 create_volumes() {

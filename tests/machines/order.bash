@@ -7,10 +7,10 @@ boot_node_and_client() {
     machines=(keel1 web)
     boot_with_docker
     last_checks=check_stopped_users
-    on keel1 keelfs setup --containers >>installation
+    on keel1 keelfs setup --containers -o write-behind >>installation
     on keel1 keelfs invite --client | on web keelfs setup --invitation - >>installation
     # Here only the start is tested, so nothing may kill the users of a mount. Errors make them exit instead.
-    on web sed -i -E 's/,(hard|restart)//g; s/_netdev/&,soft,timeout=2s/' /etc/fstab
+    on web sed -i -E 's/,restart//; s/_netdev/&,soft,timeout=2s/' /etc/fstab
     for machine in "${machines[@]}"; do
         on "$machine" keelfs remount >>installation
     done

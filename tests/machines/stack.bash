@@ -11,7 +11,7 @@ start_stacks() {
     boot_with_docker
     last_checks=check_stacks_end
     {
-        on keel1 keelfs setup --containers
+        on keel1 keelfs setup --containers -o write-behind
         on keel1 keelfs invite | on keel2 keelfs setup --invitation -
         on keel1 keelfs invite --client | on web keelfs setup --invitation -
         for machine in "${stack_hosts[@]}"; do

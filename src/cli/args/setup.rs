@@ -19,11 +19,12 @@ pub struct SetupArgs {
     /// Mount the tree here [default: /srv/shared]
     #[arg(long, value_name = "DIR")]
     pub mount: Option<String>,
-    /// Mount options, comma-separated, as for `keelfs mount`
+    /// Mount options, comma-separated, as for `keelfs mount`. Invitations pass them on; `defaults` declines those of
+    /// the invitation
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
-    /// Prepare for containers: mount with write-behind, snapshots=root, hard and restart, and start Docker, Podman and
-    /// k3s after the mount. Invitations pass this on
+    /// Prepare for containers: mount with restart, and start Docker, Podman and k3s after the mount. Invitations pass
+    /// this on
     #[arg(long)]
     pub containers: bool,
     /// Store the node's data here, such as on a disk of its own [default: /var/lib/keelfs]

@@ -14,7 +14,7 @@ use crate::machine::keys::authority::Authority;
 use crate::machine::keys::invite;
 use crate::machine::keys::registry::Registry;
 use crate::machine::keys::revoke::{Revocation, how_to_install, revoke};
-use crate::monitor::health::mount_options;
+use crate::machine::setup::options;
 use crate::net::gossip::GossipError;
 use crate::net::keys::{CERTIFICATE_TIME, Invited, Ledger};
 use crate::net::{NodeAddress, Role};
@@ -46,12 +46,8 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
     let remote = find::cluster(&args.remote)?;
     let (name, mut invitation) = invite::create(authority, &remote, args.name.clone(), role, scope.as_ref()).await?;
     invitation.witness = args.witness;
-    // Pass on those mount options of this machine on which all machines should agree, such as `write-behind`. `lacking`
-    // selects them: it returns the options of that kind which a machine without any options would lack.
     if let Some((_, settings)) = find::node_of_package().ok().and_then(|local| local.settings) {
-        let options_of_new_machine = "";
-        let options_of_this_machine = settings.options.join(",");
-        invitation.options = mount_options::lacking(options_of_new_machine, &options_of_this_machine).join(",");
+        invitation.options = options::shared(&options::of_this_machine(&settings.options)).join(",");
     }
     let invitation = invitation.encode();
     output.show(&json!({ "name": name, "invitation": invitation }), || invitation.clone())

@@ -9,10 +9,14 @@ use crate::machine::host::containers;
 use crate::machine::keys::invitation::Invitation;
 use crate::machine::settings::{AUTHORITY, SETTINGS};
 use crate::machine::setup::machine::{Choices, Machine, lock_settings};
-use crate::machine::setup::{self, SetupOutcome};
+use crate::machine::setup::{self, SetupOutcome, options};
 use crate::raft::FailureTolerance;
 use serde_json::json;
 use std::path::Path;
+
+const WRITE_BEHIND_OFFER: &str = "To make small changes several times as fast, at the price that a crash can lose those \
+                                  since the last fsync, even after `sync`, run `keelfs setup -o write-behind && keelfs \
+                                  remount`.";
 
 pub async fn setup(args: SetupArgs, output: Output) -> ExitResult {
     if !rustix::process::geteuid().is_root() {
@@ -28,6 +32,11 @@ pub async fn setup(args: SetupArgs, output: Output) -> ExitResult {
     let machine = Machine::new(config::load(Path::new(SETTINGS))?, &choices, invitation.as_ref())?;
     let outcome = setup::run(&machine, invitation.as_ref(), &choices).await?;
     report(&machine, outcome, output)
+}
+
+fn can_add_write_behind(machine: &Machine) -> bool {
+    let own = options::of_this_machine(&machine.options);
+    !options::addable(&own, &["write-behind".into()]).is_empty()
 }
 
 fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResult {
@@ -46,6 +55,9 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
     };
     let keys = certificate_name.as_ref().map(|name| format!(", with the certificate named {name}")).unwrap_or_default();
     let mut lines = vec![format!("This machine is {role}{keys}.")];
+    if !machine.inherited_options.is_empty() {
+        lines.push(format!("Mount options from the invitation: {}.", machine.inherited_options.join(",")));
+    }
     if let Some(start) = &start {
         lines.push(format!("No service of systemd starts it. Run, now and at each boot: {start}"));
     }
@@ -53,6 +65,7 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
         if let Some(mount) = &machine.mount {
             lines.push(format!("{} is ready.", mount.display()));
             lines.extend(containers::hint());
+            lines.extend(can_add_write_behind(machine).then(|| WRITE_BEHIND_OFFER.into()));
         }
         lines.push(format!("Nodes: {voters}. Failures that the cluster survives: {may_fail}."));
         // Advise another machine until there are three voters, the fewest that survive a failure. Advise one for four

@@ -1,22 +1,17 @@
 //! What `keelfs setup --containers` does to prepare a machine for containers.
 //!
-//! It adds mount options that suit volumes, such as `write-behind` and `hard`, unless the administrator has decided
-//! otherwise. And it creates the file [`LIST`], which names the units that use the mount, such as `docker.service`.
-//! These *listed* units start after the mount, and stop before it.
+//! It adds the mount option `restart`, unless the administrator has chosen `norestart`. And it creates the file
+//! [`LIST`], which names the units that use the mount, such as `docker.service`. These *listed* units start after the
+//! mount, and stop before it.
 
 use crate::durable;
-use crate::fuse::{self, MountOptions};
+use crate::fuse;
 use crate::machine::error::{Context, ExitResult};
 use crate::machine::process::programs;
 use std::path::Path;
 
-/// The mount option with which volumes are several times as fast.
-const WRITE_BEHIND: &str = "write-behind";
-/// The mount option that restricts `.snapshots` to root, so that a web server does not serve deleted files from there.
-const SNAPSHOTS: &str = "snapshots=root";
-/// The mount options with which an outage looks like something that programs already cope with: like a slow disk with
-/// `hard`, and like a crash with `restart`. Each is paired with its opposite, which the administrator may have chosen.
-const OUTAGE_OPTIONS: [[&str; 2]; 2] = [["hard", "soft"], ["restart", "norestart"]];
+/// The mount option with which a lost lock or change looks like something that programs already cope with: a crash.
+pub const OPTION: &str = "restart";
 /// The shell command that prepares a machine for containers, if the machine is already set up.
 pub const PREPARING_COMMAND: &str = "keelfs setup --containers && keelfs remount";
 /// The file with the listed units. It exists only on a machine that was prepared for containers.
@@ -66,30 +61,10 @@ pub fn hint() -> Option<String> {
     Some(format!("{engine} is installed: before containers use the mount, run `{PREPARING_COMMAND}`"))
 }
 
-/// The options for containers that these comma-separated options lack. The administrator's own choices stay.
-pub fn missing_options(options: &str) -> Vec<&'static str> {
-    let own = fuse::split(options);
-    let has = |name: &str| own.iter().any(|option| option.split('=').next() == Some(name));
-    // Options such as `sync` and `consistency=` can rule out write-behind. The parser of options knows which do.
-    let with_write_behind = [&own[..], &[WRITE_BEHIND.into()]].concat();
-    let allows_write_behind = || MountOptions::default().take_known(&with_write_behind).is_ok();
-
-    let mut missing = Vec::new();
-    if !has(WRITE_BEHIND) && allows_write_behind() {
-        missing.push(WRITE_BEHIND);
-    }
-    if !has("snapshots") {
-        missing.push(SNAPSHOTS);
-    }
-    missing.extend(missing_outage_options(options));
-    missing
-}
-
-/// Like [`missing_options`], but only for `hard` and `restart`.
+/// The options for containers that these comma-separated options lack. The administrator's own choice stays.
 pub fn missing_outage_options(options: &str) -> Vec<&'static str> {
-    let own = fuse::split(options);
-    let is_decided = |pair: &[&str; 2]| own.iter().any(|option| pair.contains(&option.as_ref()));
-    OUTAGE_OPTIONS.iter().filter(|pair| !is_decided(pair)).map(|[option, _]| *option).collect()
+    let is_decided = fuse::split(options).iter().any(|option| option == OPTION || option == "norestart");
+    if is_decided { Vec::new() } else { vec![OPTION] }
 }
 
 /// Creates [`LIST`] with the default units, unless it exists: the administrator may have edited it.
@@ -127,12 +102,5 @@ mod tests {
     #[test]
     fn a_dot_in_a_name_is_not_always_a_type() {
         assert_eq!(parse("php8.2-fpm backup.timer # old"), ["php8.2-fpm.service", "backup.timer"]);
-    }
-
-    #[test]
-    fn the_choices_of_the_administrator_stay() {
-        assert_eq!(missing_options(""), ["write-behind", "snapshots=root", "hard", "restart"]);
-        assert_eq!(missing_options("tls=/keys,write-behind=15s,snapshots=off"), ["hard", "restart"]);
-        assert_eq!(missing_options("consistency=local,soft,norestart"), ["snapshots=root"]);
     }
 }

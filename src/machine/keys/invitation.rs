@@ -40,8 +40,7 @@ pub struct Invitation {
     /// The inviting machine was set up with `--containers`.
     #[serde(default)]
     pub containers: bool,
-    /// Those mount options of the inviting machine on which all machines should agree, such as `write-behind`,
-    /// separated by commas. The new machine does not apply them, but warns if it lacks one.
+    /// The mount options that the new machine inherits, such as `write-behind`, separated by commas.
     #[serde(default)]
     pub options: String,
     /// The new node is a witness.

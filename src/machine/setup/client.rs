@@ -10,9 +10,10 @@
 //! changes only that part, and keeps all other bytes.
 
 use super::machine::Machine;
+use super::options;
 use crate::durable;
+use crate::fuse;
 use crate::machine::error::{Context, ExitResult};
-use crate::machine::host::containers;
 use crate::machine::host::export::TLS_OPTION;
 use crate::machine::host::fstab::{self, FSTAB, FstabLine, TYPE_PREFIX};
 use crate::machine::settings::local::NODES;
@@ -53,11 +54,11 @@ pub fn remember_nodes(nodes: &NodeList) -> ExitResult {
         .context(|| format!("cannot write {NODES}"))
 }
 
-/// Containers need certain mount options, such as `restart`. Add those for which `is_wanted` holds to this client's
-/// lines of fstab. Returns whether a line lacked some.
-pub fn add_container_options(is_wanted: &dyn Fn(&str) -> bool) -> ExitResult<bool> {
+/// Adds the [addable](options::addable) ones of these options to this client's lines of fstab. Returns whether a line
+/// lacked some.
+pub fn add_options(wanted: &[String]) -> ExitResult<bool> {
     let Some(nodes) = fstab::nodes_of_client() else { return Ok(false) };
-    edit_fstab(&nodes, |text| with_container_options(text, is_wanted))
+    edit_fstab(&nodes, |text| with_options(text, wanted))
 }
 
 /// Edit the lines that name one of these nodes. `edit` returns the new text of a line, or `None` to keep it. Returns
@@ -98,10 +99,9 @@ fn with_nodes(text: &str, nodes: &NodeList) -> Option<String> {
     Some(format!("{}{nodes}{}", &text[..start], &text[start + list.len()..]))
 }
 
-/// The line with the wanted options for containers added. `None`: it lacks none.
-fn with_container_options(text: &str, is_wanted: &dyn Fn(&str) -> bool) -> Option<String> {
-    let mut missing = containers::missing_options(&FstabLine::parse(text)?.options);
-    missing.retain(|option| is_wanted(option));
+/// The line with the wanted options added. `None`: it lacks none.
+fn with_options(text: &str, wanted: &[String]) -> Option<String> {
+    let missing = options::addable(&fuse::split(&FstabLine::parse(text)?.options), wanted);
     if missing.is_empty() {
         return None;
     }
@@ -167,10 +167,10 @@ mod tests {
         assert_eq!(renamed(" a,b:/w\\040w\t/a keelfs ro\n").unwrap(), " b:7700,c:7700:/w\\040w\t/a keelfs ro\n");
         assert_eq!(renamed("keelfs#b /a fuse ro").unwrap(), "keelfs#b:7700,c:7700 /a fuse ro");
         assert_eq!(renamed("c,b:7700:/ /a keelfs ro"), None);
-        let extended = with_container_options("a:/ /a  keelfs  write-behind,soft  0 0\n", &|_| true).unwrap();
-        assert_eq!(extended, "a:/ /a  keelfs  write-behind,soft,snapshots=root,restart  0 0\n");
-        assert_eq!(with_container_options(&extended, &|_| true), None);
-        let without_options = with_container_options("a:/ /a keelfs\n", &|_| true).unwrap();
-        assert_eq!(without_options, "a:/ /a keelfs write-behind,snapshots=root,hard,restart\n");
+        let wanted = fuse::split("write-behind,hard,restart");
+        let extended = with_options("a:/ /a  keelfs  write-behind,soft  0 0\n", &wanted).unwrap();
+        assert_eq!(extended, "a:/ /a  keelfs  write-behind,soft,restart  0 0\n");
+        assert_eq!(with_options(&extended, &wanted), None);
+        assert_eq!(with_options("a:/ /a keelfs\n", &wanted).unwrap(), "a:/ /a keelfs write-behind,hard,restart\n");
     }
 }

@@ -4,7 +4,9 @@
 //! choice: `--mount /data` is written to the file at the first setup, but is an error if the machine is set up already
 //! with another mount point. The changes stay in memory until [`Machine::save`].
 
+use super::options;
 use crate::durable;
+use crate::fuse;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::host::{containers, fstab};
 use crate::machine::keys::authority::entries;
@@ -60,6 +62,8 @@ pub struct Machine {
     /// The mount point, and the mount options.
     pub mount: Option<PathBuf>,
     pub options: Vec<String>,
+    /// Those of the `options` that come from the invitation.
+    pub inherited_options: Vec<String>,
     /// Whether `--containers`, or the invitation of a new machine, asks to prepare this machine for containers.
     pub containers: bool,
     /// The keys of the settings file that the flags change, with their new values.
@@ -81,11 +85,20 @@ impl Machine {
             keys,
             mount: old.mount,
             options: old.options,
+            inherited_options: Vec::new(),
             containers,
             changes: Vec::new(),
             listen: old.listen,
         };
         machine.take_flags(choices, is_new)?;
+        // A machine with a certificate was set up before, even if it has lost its node since.
+        if is_new
+            && !machine.has_keys()?
+            && let Some(invitation) = invitation
+        {
+            machine.inherit_options(invitation);
+        }
+        machine.add_options(&machine.asked_options(choices));
         machine.follow_fstab();
         machine.check_mount()?;
         Ok(machine)
@@ -110,16 +123,14 @@ impl Machine {
         }
 
         // If `-o` names an option that is not set yet, `-o` replaces the whole list. Only a new machine with an empty
-        // list allows that. But a machine that is set up already may still get the options for containers, such as
-        // `restart`. These are *addable*: they replace nothing, and `add_container_options` appends them to the list.
-        let addable = if is_new { Vec::new() } else { containers::missing_options(&self.options.join(",")) };
-        let is_set_or_addable = |option: &String| self.options.contains(option) || addable.contains(&option.as_str());
+        // list allows that. But a machine that is set up already may still get options that replace nothing.
+        let addable = if is_new { Vec::new() } else { options::addable(&self.options, &choices.options) };
+        let is_set_or_addable = |option: &String| self.options.contains(option) || addable.contains(option);
         let replaces_options = !choices.options.iter().all(is_set_or_addable);
         if replaces_options {
             self.change("options", choices.options.clone().into(), is_new && self.options.is_empty())?;
             self.options = choices.options.clone();
         }
-        self.add_container_options(choices);
         Ok(())
     }
 
@@ -134,18 +145,30 @@ impl Machine {
         Ok(())
     }
 
-    /// Whether the administrator wants this mount option for containers: through `--containers`, or by name in `-o`.
-    pub fn is_asked_for(&self, container_option: &str, choices: &Choices) -> bool {
-        self.containers || choices.options.iter().any(|option| option == container_option)
+    /// The mount options that the administrator wants: by name in `-o`, or through `--containers`.
+    pub fn asked_options(&self, choices: &Choices) -> Vec<String> {
+        let mut asked = choices.options.clone();
+        if self.containers {
+            asked.extend(options::addable(&choices.options, &[containers::OPTION.into()]));
+        }
+        asked
     }
 
-    fn add_container_options(&mut self, choices: &Choices) {
-        let mut missing = containers::missing_options(&self.options.join(","));
-        missing.retain(|option| self.is_asked_for(option, choices));
-        if !missing.is_empty() {
-            self.options.extend(missing.into_iter().map(String::from));
+    /// Takes the options of the inviting machine, unless the administrator has declined them with `-o defaults`.
+    fn inherit_options(&mut self, invitation: &Invitation) {
+        if !self.options.iter().any(|option| option == "defaults") {
+            self.inherited_options = self.add_options(&fuse::split(&invitation.options));
+        }
+    }
+
+    /// Adds the [addable](options::addable) ones of these options, and returns them.
+    fn add_options(&mut self, wanted: &[String]) -> Vec<String> {
+        let added = options::addable(&self.options, wanted);
+        if !added.is_empty() {
+            self.options.extend_from_slice(&added);
             self.changes.push(("options", self.options.clone().into()));
         }
+        added
     }
 
     /// On a client, takes the mount point from `/etc/fstab`, because the administrator may have changed it there. With

@@ -14,16 +14,14 @@ mod credentials;
 mod enroll;
 mod join_plan;
 pub mod machine;
+pub mod options;
 mod progress;
 mod start;
 
-use crate::fuse::table::mounted_at;
 use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::host::fstab;
 use crate::machine::keys::invitation::Invitation;
 use crate::machine::mount::points::is_usable;
-use crate::monitor::health::{clients::clients, mount_options};
 use crate::net::NodeId;
 use crate::node::witness;
 use crate::raft::{FailureTolerance, TargetRole};
@@ -59,10 +57,10 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
 
     let node = machine.node()?.map(|own| own.node);
     // A node has its mount options in the settings, which are saved by now. A client has them in `/etc/fstab`, where
-    // the requested options for containers must still be added.
+    // the requested options must still be added.
     let has_new_options = match node {
         Some(_) => machine.has_new_options(),
-        None => client::add_container_options(&|option| machine.is_asked_for(option, choices))?,
+        None => client::add_options(&machine.asked_options(choices))?,
     };
     if has_new_options && machine.mount.as_deref().is_some_and(is_usable) {
         warn("the running mount keeps its options. To get the new ones, run `keelfs remount`");
@@ -71,13 +69,6 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     let tolerance = bring_up_with_progress(machine, node, choices.timeout).await?;
     // The tolerance is unknown only for a node that no service has started.
     let is_running = tolerance.is_some();
-    if is_running
-        && let Some(invitation) = invitation
-        && let Some(difference) = Box::pin(compare_options(machine, invitation)).await
-    {
-        warn(&difference);
-    }
-
     let is_running_node = node.is_some() && is_running;
     let has_snapshot_schedule =
         if is_running_node { Box::pin(has_schedule(machine)).await.unwrap_or(false) } else { false };
@@ -107,29 +98,6 @@ async fn bring_up_with_progress(
         }
     }
     started
-}
-
-/// A warning about the mount options that other machines have, and this one lacks. `None`: it lacks none.
-async fn compare_options(machine: &Machine, invitation: &Invitation) -> Option<String> {
-    let remote = machine.remote(HINT_TIMEOUT).ok()?;
-    let activity = remote.client().activity(remote.deadline()).await.unwrap_or_default();
-    let mut others: Vec<_> = clients(&activity).into_iter().filter_map(|client| client.options).collect();
-    // The cluster knows a mount only once a program has used it, so a new cluster may know none. Therefore the options
-    // that the invitation carries count too.
-    others.push(invitation.options.clone());
-    let others = others.join(",");
-
-    let mut own = machine.options.clone();
-    own.extend(fstab::lines_of_client().into_iter().map(|line| line.options));
-    // With a read-only certificate, the mount is read-only even if neither the settings nor fstab say so. Only the
-    // kernel's table of mounts shows that option.
-    own.extend(mounted_at(machine.mount.as_ref()?).map(|mount| mount.options));
-    let lacking = mount_options::lacking(&own.join(","), &others);
-    if lacking.is_empty() {
-        return None;
-    }
-    let command = mount_options::adding_command(&lacking, &others);
-    Some(format!("other machines mount with {}. To do the same here, run `{command}`", lacking.join(",")))
 }
 
 async fn has_schedule(machine: &Machine) -> ExitResult<bool> {

@@ -22,7 +22,6 @@
 //! | `catching_up` | nodes that copy the data of the others |
 //! | `witnesses` | what witnesses keep for data nodes that are away |
 //! | `clients` | the mounts, their releases, and who changes what |
-//! | `mount_options` | options that only some machines have |
 //! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | the overview, and the rates between two overviews |
 //!
@@ -39,7 +38,6 @@ mod formats;
 mod gather;
 mod incidents;
 mod losses;
-pub(crate) mod mount_options;
 mod nodes;
 mod problem;
 mod problems;

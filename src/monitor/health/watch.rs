@@ -6,7 +6,6 @@
 use super::backups::BackupsReport;
 use super::clients::{self, ClientReport, PathReport};
 use super::gather::gather_members;
-use super::mount_options;
 use super::problem::{ClusterHealth, Problem};
 use super::problems::{free_bytes, leaderless, may_fail, problems, summary};
 use super::readiness::Readiness;
@@ -229,7 +228,6 @@ fn overview(
 ) -> Overview {
     let mut problems = problems(&reports, roster);
     problems.extend(clients::old_mounts(&clients, &reports));
-    problems.extend(mount_options::differing(&clients));
     let state = ClusterHealth::of(&problems);
     let readiness = Readiness::of(&reports, roster);
     let leader = leader(&reports);

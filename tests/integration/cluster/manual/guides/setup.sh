@@ -70,15 +70,15 @@ is 'keel1:7700,keel2:7700,keel3:7700:/  /srv/shared  fuse.keelfs  _netdev,tls=/e
 
 # A node and a client that an earlier release has prepared for containers get the missing options. The choice `soft` stays.
 touch {keel2,web}/etc/keelfs/containers
-refused 'lacks hard and restart' ssh keel2 keelfs doctor
+refused 'lacks restart' ssh keel2 keelfs doctor
 refused 'lacks restart' ssh web keelfs doctor
 for machine in keel2 web; do
     says 'keelfs remount' ssh "$machine" keelfs setup --containers
     refused 'keelfs remount' ssh "$machine" keelfs doctor
     no_match lacks said
 done
-grep -Fx 'options = ["write-behind", "snapshots=root", "hard", "restart"]' keel2/etc/keelfs/keelfs.toml
-grep -F ',soft,write-behind,snapshots=root,restart  0 0' web/etc/fstab
+grep -Fx 'options = ["restart"]' keel2/etc/keelfs/keelfs.toml
+grep -F ',soft,restart  0 0' web/etc/fstab
 
 # --- setups that fail
 
