@@ -7,7 +7,7 @@
 use super::keys::scope;
 use crate::cli::args::{InviteArgs, RemoteArgs};
 use crate::cli::find;
-use crate::cli::output::{Output, columns, for_stdout};
+use crate::cli::output::{self, Output, columns, for_stdout};
 use crate::machine::console::warn;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::keys::authority::Authority;
@@ -44,6 +44,7 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
     let scope = scope(args.path.as_ref(), args.read_only)?;
     let role = if args.client { Role::Client } else { Role::Node };
     let remote = find::cluster(&args.remote)?;
+    output::make_private()?;
     let (name, mut invitation) = invite::create(authority, &remote, args.name.clone(), role, scope.as_ref()).await?;
     invitation.witness = args.witness;
     if let Some((_, settings)) = find::node_of_package().ok().and_then(|local| local.settings) {

@@ -5,7 +5,7 @@
 //! the first N bytes of the body follow.
 
 use crate::cli::args::LogArgs;
-use crate::cli::output::Output;
+use crate::cli::output::{self, Output};
 use crate::fs::{Command, Queued, QueuedStep};
 use crate::log::disk::read_only::ReadOnlyDisk;
 use crate::log::{Body, DirectoryLock, Entry, Log, Options, Threading};
@@ -27,6 +27,8 @@ pub fn log(args: LogArgs, output: Output) -> ExitResult {
     let _locked = DirectoryLock::acquire_shared(&directory.path)?;
     let log = open(&directory)?;
     let committed = log.committed().map(|id| id.index);
+    // The entries have the names, attributes and contents of all users' files.
+    output::make_private()?;
 
     // Print the entries that the log has and the arguments ask for. `end` is the first index after them.
     let log_start = log.state().last_purged.map_or(0, |purged| purged.index + 1);

@@ -4,6 +4,7 @@
 //! deletes `all.tar.part`, and leaves an earlier `all.tar` as it was. A lock on `all.tar.part` keeps a second backup
 //! from writing to the same name.
 
+use crate::cli::output;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use rustix::fs::{FlockOperation, flock, fstat};
 use std::fs::{self, File, Metadata};
@@ -45,10 +46,12 @@ impl ArchiveTarget {
             ArchiveTarget::File(_) => false,
         };
         if is_terminal {
-            Err(ExitError::usage("the archive is not text: redirect the output, or name a file with --to"))
-        } else {
-            Ok(destination)
+            return Err(ExitError::usage("the archive is not text: redirect the output, or name a file with --to"));
         }
+        if matches!(destination, ArchiveTarget::StandardOutput) {
+            output::make_private()?;
+        }
+        Ok(destination)
     }
 
     /// Opens the destination at a path, according to the kind of file that is there.
