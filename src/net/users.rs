@@ -5,10 +5,11 @@
 //! data directory anyway.
 //!
 //! TCP does not tell who calls. But on loopback the caller's socket is in the same kernel, which finds it by its
-//! addresses and reports its owner: see sock_diag(7). `/proc/net/tcp` has the owner too, but reading that file walks
-//! all sockets of the machine.
+//! addresses and reports its owner: see sock_diag(7). A kernel without the module `tcp_diag`, or a sandbox, has the
+//! owner only in `/proc/net/tcp`. That is the second choice, because reading that file walks all sockets.
 
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, send, socket_with};
+use std::fs;
 use std::io::{Error, ErrorKind, Result};
 use std::net::{IpAddr, SocketAddr};
 
@@ -45,10 +46,8 @@ impl Users {
         if self == Users::All {
             return Ok(());
         }
-        let found = owner(caller, server).map_err(|why| {
-            let advice = "a node without a certificate needs the kernel's module tcp_diag for that";
-            Error::other(format!("cannot tell which user calls: {why}; {advice}"))
-        })?;
+        let found = reported_owner(caller, server).or_else(|_| listed_owner(caller, server));
+        let found = found.map_err(|why| Error::other(format!("cannot find the caller's user in /proc/net: {why}")))?;
         let own = rustix::process::geteuid().as_raw();
         match found {
             Some(user) if user == 0 || user == own => Ok(()),
@@ -63,7 +62,7 @@ impl Users {
 }
 
 /// The user who has created the socket at `local` that is connected to `remote`. `None`: it was closed.
-fn owner(local: SocketAddr, remote: SocketAddr) -> Result<Option<u32>> {
+fn reported_owner(local: SocketAddr, remote: SocketAddr) -> Result<Option<u32>> {
     let kernel =
         socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, Some(netlink::SOCK_DIAG))?;
     send(&kernel, &request(local, remote), SendFlags::empty())?;
@@ -115,6 +114,39 @@ fn field<const BYTES: usize>(response: &[u8; RESPONSE_BYTES], at: usize) -> [u8;
     std::array::from_fn(|offset| response[at + offset])
 }
 
+/// Like [`reported_owner`], but from the tables in `/proc`.
+fn listed_owner(local: SocketAddr, remote: SocketAddr) -> Result<Option<u32>> {
+    let owner_in = |table: &str, local: SocketAddr, remote: SocketAddr| {
+        let wanted = [as_listed(local), as_listed(remote)];
+        table.lines().find_map(|line| {
+            let columns: Vec<_> = line.split_whitespace().collect();
+            let [_, local, remote, _, _, _, _, uid, _, inode, ..] = columns[..] else { return None };
+            if wanted == [local, remote] && inode != "0" { uid.parse().ok() } else { None }
+        })
+    };
+    if let Some(user) = owner_in(&fs::read_to_string("/proc/net/tcp")?, local, remote) {
+        return Ok(Some(user));
+    }
+    // A socket of IPv6 can call an address of IPv4 too. A kernel without IPv6 lacks this table.
+    let table = fs::read_to_string("/proc/net/tcp6").unwrap_or_default();
+    Ok(owner_in(&table, as_ipv6(local), as_ipv6(remote)))
+}
+
+/// An address as the tables have it: in words of 32 bits, each in the byte order of this machine.
+fn as_listed(address: SocketAddr) -> String {
+    let bytes = padded(address.ip());
+    let count = if address.is_ipv4() { 1 } else { 4 };
+    let words = bytes.as_chunks().0[..count].iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word)));
+    format!("{}:{:04X}", String::from_iter(words), address.port())
+}
+
+fn as_ipv6(address: SocketAddr) -> SocketAddr {
+    match address {
+        SocketAddr::V4(address) => (address.ip().to_ipv6_mapped(), address.port()).into(),
+        SocketAddr::V6(_) => address,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -122,16 +154,28 @@ mod tests {
 
     #[test]
     fn only_an_open_and_connected_socket_has_an_owner() {
-        // A machine may lack IPv6.
-        let listeners = [TcpListener::bind("127.0.0.1:0").unwrap()].into_iter().chain(TcpListener::bind("[::1]:0"));
-        for listener in listeners {
-            let server = listener.local_addr().unwrap();
-            let stream = TcpStream::connect(server).unwrap();
+        let own = rustix::process::geteuid().as_raw();
+        // Other sockets can shift the lines of a table between two reads, and so hide one.
+        let listed = |local, remote| (0..3).find_map(|_| listed_owner(local, remote).unwrap());
+        let check = |server: SocketAddr, called: SocketAddr| {
+            let stream = TcpStream::connect(called).unwrap();
             let caller = stream.local_addr().unwrap();
-            assert_eq!(owner(caller, server).unwrap(), Some(rustix::process::geteuid().as_raw()));
+            let caller = SocketAddr::new(caller.ip().to_canonical(), caller.port());
+            assert_eq!(reported_owner(caller, server).unwrap(), Some(own));
+            assert_eq!(listed(caller, server), Some(own));
             drop(stream);
-            assert_eq!(owner(caller, server).unwrap(), None);
-            assert_eq!(owner(server, SocketAddr::new(server.ip(), 1)).unwrap(), None);
+            for (local, remote) in [(caller, server), (server, SocketAddr::new(server.ip(), 1))] {
+                assert_eq!(reported_owner(local, remote).unwrap(), None);
+                assert_eq!(listed(local, remote), None);
+            }
+        };
+        let ipv4 = TcpListener::bind("127.0.0.1:0").unwrap();
+        let server = ipv4.local_addr().unwrap();
+        check(server, server);
+        // A machine may lack IPv6.
+        if let Ok(ipv6) = TcpListener::bind("[::1]:0") {
+            check(server, as_ipv6(server));
+            check(ipv6.local_addr().unwrap(), ipv6.local_addr().unwrap());
         }
     }
 }

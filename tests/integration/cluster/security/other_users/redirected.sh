@@ -5,7 +5,7 @@ keelfs invite --authority cluster/keys/authority >invitation
 keelfs invite --authority cluster/keys/authority --json >invitation.json
 keelfs backup >all.tar
 keelfs backup --to /dev/stdout >named.tar
-keelfs status >status
+keelfs status >report
 
 # Only a regular file gets another mode.
 mkfifo pipe
@@ -17,4 +17,4 @@ keelfs cluster stop
 keelfs log cluster/node-1 >entries
 
 is '600 600 600 600 600' on_one_line stat -c %a invitation invitation.json all.tar named.tar entries
-is '644 644' on_one_line stat -c %a status pipe
+is '644 644' on_one_line stat -c %a report pipe
