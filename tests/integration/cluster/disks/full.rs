@@ -321,7 +321,7 @@ fn a_recovery_names_the_files_without_data() {
 
 /// Holds [S4].
 #[test]
-fn full_disks_give_up_scheduled_snapshots_and_keep_the_others() {
+fn full_disks_cost_no_snapshot() {
     let Some(setup) = SmallDisks::begin(1, [1], DISK_MIB) else { return };
     crate::cluster::shell::script(&setup.cluster, include_str!("full/snapshots.sh"));
 }
