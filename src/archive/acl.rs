@@ -63,10 +63,10 @@ impl Entry {
 /// tag that is not in [`CLASSES`].
 pub fn text(list: &[u8]) -> Option<Vec<u8>> {
     let mut text = String::new();
-    for entry in list.get(VERSION.len()..)?.chunks_exact(ENTRY_BYTES) {
-        let &[tag, _, permissions, _, ref id @ ..] = entry else { return None };
+    let (entries, _) = list.get(VERSION.len()..)?.as_chunks::<ENTRY_BYTES>();
+    for &[tag, _, permissions, _, id @ ..] in entries {
         let class = CLASSES.iter().find(|class| class.tag_without_id == tag || class.tag_with_id == tag)?;
-        let id = u32::from_le_bytes(id.try_into().ok()?);
+        let id = u32::from_le_bytes(id);
         let who = if tag == class.tag_without_id { String::new() } else { id.to_string() };
         let letters: String =
             PERMISSIONS.iter().map(|(bit, letter)| if permissions & bit != 0 { *letter } else { '-' }).collect();

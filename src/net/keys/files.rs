@@ -159,7 +159,8 @@ fn normalized(file: &[u8]) -> String {
 
 /// Decode UTF-16, with `from_bytes` for the byte order. Invalid characters are replaced.
 fn decode_utf16(file: &[u8], from_bytes: fn([u8; 2]) -> u16) -> String {
-    let units = file.chunks_exact(2).map(|pair| from_bytes([pair[0], pair[1]]));
+    let (pairs, _) = file.as_chunks();
+    let units = pairs.iter().copied().map(from_bytes);
     char::decode_utf16(units).map(|decoded| decoded.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
 }
 

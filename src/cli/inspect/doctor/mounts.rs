@@ -131,12 +131,12 @@ pub fn check_containers(local: &Local) -> Vec<Finding> {
     let Some(user) = volumes::container_using(&points) else { return vec![CHECK.good(hint)] };
     vec![CHECK.bad(
         format!("{user} uses the mount, and may stay down after a boot: this machine is not prepared for containers"),
-        format!("run `{}`, which also turns on write-behind (docs/containers.md)", containers::PREPARING_COMMAND),
+        format!("run `{}` (docs/containers.md)", containers::PREPARING_COMMAND),
     )]
 }
 
-/// Reports the first mount that lacks the option `hard` or `restart`. Containers need both to get over an outage, but
-/// earlier releases did not add them when they prepared a machine.
+/// Reports the first mount that lacks the option `restart`. Containers need it to get over an outage, but earlier
+/// releases did not add it when they prepared a machine.
 fn check_container_options(mounts: BTreeMap<PathBuf, String>) -> Option<Finding> {
     let mut lacking = mounts.into_iter().map(|(path, options)| (path, containers::missing_outage_options(&options)));
     let (path, missing) = lacking.find(|(_, missing)| !missing.is_empty())?;
@@ -146,7 +146,7 @@ fn check_container_options(mounts: BTreeMap<PathBuf, String>) -> Option<Finding>
             shell_word(&path),
             missing.join(" and ")
         ),
-        format!("run `{}`, or choose the options soft and norestart", containers::PREPARING_COMMAND),
+        format!("run `{}`, or choose the option norestart", containers::PREPARING_COMMAND),
     ))
 }
 
