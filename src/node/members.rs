@@ -23,7 +23,6 @@ use crate::server::Server;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -85,7 +84,7 @@ pub(super) async fn keep_identity(
 
 /// Keep three things in the data directory up to date: the list of members, the file that marks a witness, and the file
 /// that reserves space for a start on a full disk.
-async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) -> Infallible {
+async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) -> ! {
     let mut last_members = BTreeMap::new();
     loop {
         let members = replica.member_addresses();

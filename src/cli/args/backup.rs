@@ -4,7 +4,6 @@ use super::given_path::GivenPath;
 use super::remote::RemoteArgs;
 use crate::client::TreePath;
 use clap::Args;
-use std::convert::Infallible;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -39,8 +38,8 @@ pub enum Since {
 }
 
 impl FromStr for Since {
-    type Err = Infallible;
-    fn from_str(text: &str) -> Result<Since, Infallible> {
+    type Err = !;
+    fn from_str(text: &str) -> Result<Since, !> {
         Ok(text.trim().parse().map_or_else(|_| Since::Archive(text.into()), Since::Entry))
     }
 }

@@ -16,7 +16,6 @@ use crate::machine::error::ExitResult;
 use crate::machine::lock::job;
 use crate::machine::lock::supervisor::{PassedSignals, supervise};
 use crate::machine::process::runtime::block_on;
-use std::convert::Infallible;
 use std::os::unix::ffi::OsStrExt;
 
 pub fn lock(args: LockArgs) -> ExitResult {
@@ -54,7 +53,7 @@ async fn run(tree: &Client, args: &LockArgs, path: &TreePath, published: &[TreeP
 
 /// In flock(1), `--timeout` limits the wait for the lock, but here `--wait` does. If the user has given only
 /// `--timeout`, this warns when that time has passed. It never returns, so that the wait for the lock continues.
-async fn warn_of_timeout(args: &LockArgs, path: &TreePath) -> Infallible {
+async fn warn_of_timeout(args: &LockArgs, path: &TreePath) -> ! {
     // The parsed arguments do not say whether the flag was given, so compare its value with the default.
     let has_timeout_flag = duration(DEFAULT_TIMEOUT) != Ok(args.remote.timeout);
     if has_timeout_flag && args.wait.is_none() {

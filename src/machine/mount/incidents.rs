@@ -16,7 +16,6 @@ use crate::limits::{INCIDENTS_MAX, PROGRAM_NAME_BYTES_MAX, REPORTED_PROGRAMS_MAX
 use crate::proxy::{Failure, Proxy};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -26,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_TIME: Duration = Duration::from_secs(5);
 
 /// Polls the fenced programs and the findings of the restart loop, and reports them. Never returns.
-pub async fn follow(fences: Fences, findings: &Mutex<Findings>, proxy: Proxy) -> Infallible {
+pub async fn follow(fences: Fences, findings: &Mutex<Findings>, proxy: Proxy) -> ! {
     let mut reporter = Reporter { proxy, reported_in: None, reported: Vec::new(), restarted: Vec::new() };
     loop {
         let fences = fences.clone();

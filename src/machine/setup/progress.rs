@@ -4,7 +4,6 @@ use super::machine::Machine;
 use crate::machine::console::Progress;
 use crate::monitor::health::gather;
 use crate::net::NodeId;
-use std::convert::Infallible;
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
@@ -16,7 +15,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// Shows the progress until the future is dropped. A client, which has no node, shows nothing.
-pub async fn show(machine: &Machine, node: Option<NodeId>) -> Infallible {
+pub async fn show(machine: &Machine, node: Option<NodeId>) -> ! {
     let Some(node) = node else { std::future::pending().await };
     // This line is updated in place, and appears only on a terminal.
     let mut terminal_line = Progress::new();

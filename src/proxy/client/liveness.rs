@@ -16,7 +16,6 @@ use futures_util::stream::FuturesUnordered;
 use keelfs_base::timing::{PROBE_TIME, ROSTER_INTERVAL, ROSTER_LATE_TIME};
 use keelfs_protocol::GetRoster;
 use keelfs_protocol::links::{ConnectionKind, Destination};
-use std::convert::Infallible;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -82,7 +81,7 @@ impl Client {
 
     /// Probe all nodes again and again, and leave the node in use whenever it is silent. The first probe comes only
     /// after `ROSTER_LATE_TIME`, so a prompt response to the request for the members causes none.
-    async fn leave_silent_nodes(&self) -> Infallible {
+    async fn leave_silent_nodes(&self) -> ! {
         loop {
             sleep(ROSTER_LATE_TIME).await;
             let Some(node) = self.address() else { continue };

@@ -15,7 +15,6 @@ use super::{CARRIED_REPORTS_FORMAT, Leases};
 use crate::base::blocking::compute;
 use crate::base::types::Entry;
 use keelfs_log::EntryId;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 /// A follower responds to the leader's append anyway, and that response can carry the report, which saves a message.
@@ -96,7 +95,7 @@ impl Leases {
     /// The task that computes *previews*. What some entries touch depends on the state before them, so this node
     /// applies the earlier entries to a private copy of its state ([`touches`](super::touches)). That may take long,
     /// so it is not done in the task that receives the entries, which also sends heartbeats.
-    pub async fn run_previews(&self) -> Infallible {
+    pub async fn run_previews(&self) -> ! {
         loop {
             self.preview_wanted.notified().await;
             compute(|| self.preview());

@@ -25,7 +25,6 @@ use crate::peers::messages::{self, LEASE, LeaseAnswer, LeaseRequest};
 use futures_util::FutureExt;
 use keelfs_base::timing::{CLOCK_RATE_MARGIN, LEASE_RENEW_AFTER, LEASE_TIME};
 use keelfs_net::{NodeId, Purpose};
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
@@ -59,7 +58,7 @@ struct Announcement {
 impl Leases {
     /// As a follower, keep a lease from the leader for as long as this node serves reads. `run` is the random number of
     /// this start of the process. It identifies the first lease.
-    pub async fn keep_lease(&self, peers: &Peers, own: NodeId, run: u64) -> Infallible {
+    pub async fn keep_lease(&self, peers: &Peers, own: NodeId, run: u64) -> ! {
         self.table.lock().run = run;
         loop {
             // Subscribe before reading the table, so that no change is missed.
@@ -113,7 +112,7 @@ impl Leases {
 
     /// As leader, tell the nodes with a lease up to which entry they may apply. The other nodes learn that with the
     /// next append.
-    pub async fn send_announcements(&self, peers: &Peers, own: NodeId) -> Infallible {
+    pub async fn send_announcements(&self, peers: &Peers, own: NodeId) -> ! {
         loop {
             self.announcement_wanted.notified().await;
             if let Some(Announcement { id, nodes }) = self.prepare_announcement(own)

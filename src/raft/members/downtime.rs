@@ -28,7 +28,6 @@ use keelfs_fs::ClusterTime;
 use keelfs_log::Log;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -141,7 +140,7 @@ impl Downtime {
     }
 
     /// Record the last stamp from time to time.
-    pub async fn run(&self, metrics: &SharedMetrics) -> Infallible {
+    pub async fn run(&self, metrics: &SharedMetrics) -> ! {
         loop {
             until_next(RECORD_EVERY).await;
             let term = metrics.now().current_term;

@@ -10,7 +10,6 @@ use crate::members::progress;
 use crate::parts::Parts;
 use crate::storage::machine::Raft;
 use keelfs_net::NodeId;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(HUNG_TIME.as_secs() / 4);
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(HUNG_TIME.as_secs() / 4);
 
 /// Watch this node's disk until the replica stops.
-pub async fn run(raft: Raft, parts: Arc<Parts>) -> Infallible {
+pub async fn run(raft: Raft, parts: Arc<Parts>) -> ! {
     let mut was_behind = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;

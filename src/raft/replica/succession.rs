@@ -17,13 +17,12 @@ use crate::parts::Parts;
 use crate::peers::messages::INTRODUCE;
 use crate::storage::machine::Raft;
 use keelfs_net::{NetError, NodeId};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::time::{sleep, sleep_until};
 
 /// Watch the leader until the replica stops.
-pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
+pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> ! {
     // The time between the campaigns of two voters. It is enough for an election, and for the voter lease to end on
     // the voters that have received the leader's last message a little later.
     let turn = timing.heartbeat / 2;

@@ -20,7 +20,6 @@ use futures_util::stream::FuturesUnordered;
 use keelfs_base::codec::CodecError;
 use keelfs_net::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -82,7 +81,7 @@ impl AdmissionControl {
     }
 
     /// After the admission, keep introducing this process to one member after the other ([`CALL_EVERY`]).
-    pub async fn keep_introducing(&self, peers: &Peers, own: NodeId) -> Infallible {
+    pub async fn keep_introducing(&self, peers: &Peers, own: NodeId) -> ! {
         let mut last_called = own;
         loop {
             tokio::time::sleep(CALL_EVERY).await;
