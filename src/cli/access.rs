@@ -88,7 +88,7 @@ fn run_step(
     local: PathBuf,
     step: impl FnOnce(&Path) -> io::Result<Vec<PathBuf>> + Send + 'static,
 ) -> ExitResult<Vec<PathBuf>> {
-    let without_dot = local.strip_prefix(".").ok().filter(|rest| *rest != "");
+    let without_dot = local.strip_prefix(".").ok().filter(|rest| !rest.is_empty());
     let shown = shell_word(without_dot.unwrap_or(&local));
     let result = within(remote.timeout, move || step(&local)).unwrap_or_else(|| Err(ErrorKind::TimedOut.into()));
     result.or_else(|why| {

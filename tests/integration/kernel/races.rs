@@ -383,7 +383,7 @@ impl Race<'_> {
             let punch = || rustix::fs::fallocate(&here, hole, 100, 1000).expect("a hole");
             let fill = || {
                 // The call needs several requests.
-                let (mut byte, start) = ([b'x'], Instant::now());
+                let (mut byte, start) = (*b"x", Instant::now());
                 while byte != [0] && start.elapsed() < Duration::from_secs(10) {
                     there.read_exact_at(&mut byte, 100).expect("a read");
                     std::thread::sleep(Duration::from_micros(200));

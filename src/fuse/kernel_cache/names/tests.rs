@@ -144,7 +144,7 @@ impl World {
             }
             2..=5 => self.change_name(Some(parent), self.has_lease),
             6 => self.change_name(None, self.has_lease),
-            7..=10 => self.begin_own_change(thread, Some(parent).filter(|_| self.place != Some(parent))),
+            7..=10 => self.begin_own_change(thread, (self.place != Some(parent)).then_some(parent)),
             11 => {
                 self.parents[parent].mode += 1;
                 self.parents[parent].has_cached_attributes = false;
