@@ -149,14 +149,16 @@ fn check_all_names_removable(local: &Path, file: &Metadata) -> io::Result<()> {
     check_sticky(local, file)
 }
 
-/// In a sticky directory, only the owner of a file or of the directory may remove the file.
 fn check_sticky(local: &Path, file: &Metadata) -> io::Result<()> {
-    if is_owner(file) {
-        return Ok(());
+    if !is_owner(file) && is_sticky_of_other(&parent_of(local, file).metadata()?) {
+        return Err(Errno::PERM.into());
     }
-    let directory = parent_of(local, file).metadata()?;
-    let is_sticky = directory.mode() & libc::S_ISVTX != 0;
-    if is_sticky && !is_owner(&directory) { Err(Errno::PERM.into()) } else { Ok(()) }
+    Ok(())
+}
+
+/// Whether the caller may remove only their own files from this directory.
+fn is_sticky_of_other(directory: &Metadata) -> bool {
+    directory.mode() & libc::S_ISVTX != 0 && !is_owner(directory)
 }
 
 /// The path of a directory may be `.`, which does not show its parent.
@@ -176,9 +178,13 @@ fn check_entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     if entries.peek().is_some() {
         check_writable(directory)?;
     }
+    let is_sticky_of_other = is_sticky_of_other(&directory.metadata()?);
     let mut subdirectories = Vec::new();
     for entry in entries {
         let entry = entry?;
+        if is_sticky_of_other && !is_owner(&entry.metadata()?) {
+            return Err(Errno::PERM.into());
+        }
         if entry.file_type()?.is_dir() {
             subdirectories.push(entry.path());
         }

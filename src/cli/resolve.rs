@@ -60,12 +60,35 @@ pub async fn all(
     let mut paths = Vec::new();
     for path_and_mount in with_mounts {
         paths.push(match path_and_mount {
-            (GivenPath::Tree(path), _) => path.clone(),
+            (GivenPath::Tree(path), _) => {
+                Box::pin(check_one_meaning(&remote, path)).await?;
+                path.clone()
+            }
             (GivenPath::Local(typed), Some(found)) => Box::pin(in_tree(&remote, typed, &found)).await?,
             (GivenPath::Local(typed), None) => return Err(not_mounted(typed)),
         });
     }
     Ok((remote, paths))
+}
+
+/// Fails if a path in the tree names another file than the same text does on this machine, and both files are in the
+/// tree. With the mount point `/data`, `keelfs rm /data/x` could mean the tree's `/x` or its `/data/x`.
+async fn check_one_meaning(remote: &Remote, path: &TreePath) -> ExitResult {
+    let local: &Path = path.as_ref();
+    // The table of mounts is asked first, because a look at the path itself may have to wait for a mount.
+    if !our_mounts().any(|mount| local.parent().is_some_and(|parent| parent.starts_with(&mount.path))) {
+        return Ok(());
+    }
+    let Some(found) = MountedPath::if_known(local) else { return Ok(()) };
+    let Ok(other) = in_tree(remote, local, &found).await else { return Ok(()) };
+    let tree = remote.tree().await?;
+    match (paths::inode(&tree, path).await?, paths::inode(&tree, &other).await?) {
+        (Some(one), Some(another)) if one != another => {
+            let why = format!("it could mean {path} or {other} of the tree; give a relative path in the mount");
+            Err(error(Exit::Usage, local, &why))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Finds the mount of a local path. `None`: the argument is a path in the tree.

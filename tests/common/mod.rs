@@ -79,9 +79,10 @@ impl Cluster {
         }
         if cluster.mounts.is_empty() {
             arguments.push("--no-mount".into());
+        } else {
+            // Each mount of a test stands for a machine.
+            arguments.extend(words(&["-o", "nosharecache"]));
         }
-        // Each mount of a test stands for a machine.
-        arguments.extend(words(&["-o", "nosharecache"]));
         arguments.extend(mount_options().iter().flat_map(|options| words(&["-o", options])));
         arguments.extend(words(more));
         println!("start {nodes} nodes in {}, mounts {:?}", cluster.root.path().display(), cluster.mounts.keys());

@@ -13,7 +13,7 @@
 //!   inode without a name.
 //! * A directory does not expire until it is empty.
 //! * A *temporary file* does not expire until it is unlocked. Such a file has its deadline from a *folder for temporary
-//!   files*, a directory that gives a deadline to everything that is created below it (`temporary.rs`).
+//!   files*, a directory that gives a deadline to everything that is created below it or moved there (`temporary.rs`).
 //!
 //! Users may also set and read a deadline as a date (`user.keelfs.expires`). The leader's wall clock converts between
 //! dates and cluster times.

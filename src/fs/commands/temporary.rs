@@ -10,7 +10,7 @@
 //! and the inode becomes permanent, when the inode gets a name that does not belong to its folder, or when the
 //! directory stops being a folder.
 //!
-//! In the form `inside`, the hour counts from the creation of an inode. In the form `unchanged`, each command of a
+//! In the form `inside`, the hour counts from the creation of an inode, or its move into the folder. In the form `unchanged`, each command of a
 //! client that changes the inode renews its deadline. The expiry of a file changes its directory too, but renews
 //! nothing: otherwise an abandoned tree would need one more hour for each of its levels to disappear.
 //!

@@ -5,7 +5,7 @@
 //!
 //! * `1h own`: each new entry of the directory expires after an hour, wherever it is moved.
 //! * `1h inside`: the directory is a folder for temporary files (`commands/temporary.rs`). A file that is created below
-//!   it expires after an hour, unless it has been moved out of the folder.
+//!   it or moved there expires after an hour, unless it has been moved out of the folder.
 //! * `1h unchanged`: as `inside`, but each change of the file renews its deadline.
 
 use serde::{Deserialize, Serialize, Serializer};

@@ -122,18 +122,18 @@ impl Default for MountOptions {
 }
 
 impl MountOptions {
-    /// The options that affect programs, for `keelfs sessions`. The text has no paths and no addresses.
+    /// The options that affect programs and are no defaults, for `keelfs sessions`. The text has no paths and no addresses.
     pub(crate) fn summary(&self) -> String {
         let timeout = format!("timeout={}s", self.timeout.as_secs_f64());
         let options = [
             (self.read_only, "ro"),
             (self.write_behind.is_some(), "write-behind"),
-            (self.hard, "hard"),
+            (!self.hard, "soft"),
             (self.restart, "restart"),
             (self.timeout != MountOptions::default().timeout, &timeout),
             (self.freshness == Freshness::Nearest, "consistency=local"),
             (self.freshness == Freshness::Confirmed, "consistency=quorum"),
-            (self.snapshots == SnapshotAccess::Root, "snapshots=root"),
+            (self.snapshots == SnapshotAccess::Owner, "snapshots=owner"),
             (self.snapshots == SnapshotAccess::All, "snapshots=all"),
             (self.snapshots == SnapshotAccess::Off, "snapshots=off"),
             (self.pages, "pages"),

@@ -1,6 +1,6 @@
 # A typo in cluster.toml is refused with its line, and costs no setting.
 
-cp cluster/cluster.toml original
+sed '/^mount_options/d' cluster/cluster.toml >original
 for typo in 'mount-options = ["ro"]' 'mount_options = "ro"' 'mount_options = [ro]'; do
     sed "2a $typo" original >mistyped
     cp mistyped cluster/cluster.toml

@@ -80,6 +80,14 @@ refused home/own/of-root as_user mv home/own/of-root home/other
 refused 'permission denied' as_user snapshot restore t writable --replace
 is '' keelfs snapshot diff t
 
+# A sticky directory protects root's file, also below the named path.
+mkdir -p mnt1/home/sticky/tmp
+chmod 1777 mnt1/home/sticky/tmp
+touch mnt1/home/sticky/tmp/f
+chown 1234 mnt1/home/sticky
+refused 'not permitted' as_user rm -r home/sticky
+test -e mnt1/home/sticky/tmp/f
+
 # What the shell allows is allowed.
 as_user write writable /dev/null
 as_user snapshot restore t home/own/first --replace

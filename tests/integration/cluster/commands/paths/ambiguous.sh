@@ -39,3 +39,11 @@ is mine cat mnt1/app/moved
 is me env -C mnt1/app keelfs lock lock --publish leader=me -- cat leader
 is 'lock moved' on_one_line ls mnt1/app
 is 'theirs theirs theirs theirs' on_one_line cat mnt1/{config,leader,new,moved}
+
+# The tree has the path of the mount point too, so an absolute path could mean two files.
+mkdir -p "mnt1$PWD/mnt1"
+touch "mnt1$PWD/mnt1/"{config,only}
+refused 'could mean' keelfs rm "$PWD/mnt1/config"
+test -e "mnt1$PWD/mnt1/config"
+keelfs rm "$PWD/mnt1/only"
+keelfs rm "mnt1$PWD/mnt1/config"
