@@ -433,14 +433,14 @@ async fn share(client: &Client, to: Ino, from: Ino) -> Result {
 }
 
 async fn share_once(client: &Client, to: Ino, from: Ino) -> Result<SharedData, Failure> {
-    // `CopyRange` replies how many bytes it has shared: all of the file, unless the file has thousands of extents.
-    let copy_from = |offset| {
-        let command = Command::CopyRange { from, from_offset: offset, to, to_offset: offset, length: FILE_BYTES_MAX };
-        client.execute::<Copied>(command, Bytes::new())
-    };
+    // One command shares all of the file, unless the file has thousands of extents.
+    let copy_from = |offset, length| Command::CopyRange { from, from_offset: offset, to, to_offset: offset, length };
 
     let before = client.ask(ask::attributes(from)).await?;
-    let Copied(mut end) = copy_from(0).await?;
+    let mut end = match client.submit(copy_from(0, u64::MAX), Bytes::new()).await? {
+        Reply::Done => return Ok(SharedData::OneVersion),
+        reply => ask::typed::<_, Copied>(reply)?.0,
+    };
     if end == 0 {
         // The source was empty.
         return Ok(SharedData::OneVersion);
@@ -460,7 +460,7 @@ async fn share_once(client: &Client, to: Ino, from: Ino) -> Result<SharedData, F
         if end >= source.size {
             return Ok(SharedData::OneVersion);
         }
-        let Copied(length) = copy_from(end).await?;
+        let Copied(length) = client.execute(copy_from(end, FILE_BYTES_MAX), Bytes::new()).await?;
         end += length;
     }
 }

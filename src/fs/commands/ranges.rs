@@ -30,6 +30,9 @@ pub(super) struct FilePosition {
     pub offset: u64,
 }
 
+/// From this format on, the reply to a copy says whether the copy has reached the end of its source.
+const WHOLE_COPY_FORMAT: u32 = 18;
+
 impl State {
     /// Execute `fallocate(2)`.
     pub(crate) fn allocate(
@@ -96,6 +99,20 @@ impl State {
             state.shift(ino, offset, |start| start.saturating_add(length));
             size.saturating_add(length)
         });
+    }
+
+    /// [`Command::CopyRange`](crate::Command::CopyRange).
+    pub(super) fn copy_file_range(
+        &mut self,
+        entry: &Entry,
+        from: FilePosition,
+        to: FilePosition,
+        length: u64,
+    ) -> Outcome {
+        let rest = self.tree_of(from.ino)?.file(from.ino.live())?.size().saturating_sub(from.offset);
+        let reply = self.copy_range(entry, from, to, length, QuotaCheck::Enforce)?;
+        let is_whole = length == u64::MAX && reply == Reply::Copied(rest);
+        Ok(if is_whole && self.format >= WHOLE_COPY_FORMAT { Reply::Done } else { reply })
     }
 
     /// Copy up to `length` bytes by sharing extents. Holes remain holes. Stops at the end of the source and after

@@ -10,9 +10,10 @@
 //! and the inode becomes permanent, when the inode gets a name that does not belong to its folder, or when the
 //! directory stops being a folder.
 //!
-//! In the form `inside`, the hour counts from the creation of an inode, or its move into the folder. In the form `unchanged`, each command of a
-//! client that changes the inode renews its deadline. The expiry of a file changes its directory too, but renews
-//! nothing: otherwise an abandoned tree would need one more hour for each of its levels to disappear.
+//! In the form `inside`, the hour counts from the creation of an inode, or its move into the folder. In the form
+//! `unchanged`, each command of a client that changes the inode renews its deadline. The expiry of a file changes its
+//! directory too, but renews nothing: otherwise an abandoned tree would need one more hour for each of its levels to
+//! disappear.
 //!
 //! Decision: when a directory is moved out of a folder, the same log entry ends all folder deadlines below it. Cost:
 //! that entry visits all names below the directory. The alternative is to check where a file is only when its deadline

@@ -161,7 +161,7 @@ pub enum Command {
         length: u64,
     },
     /// `copy_file_range(2)`: the target shares the extents of the source, no data is copied. The source may be in a
-    /// snapshot.
+    /// snapshot. From format 18 on, a copy with the length `u64::MAX` replies `Done` if it has copied all the rest.
     CopyRange {
         from: Ino,
         from_offset: u64,
@@ -360,7 +360,8 @@ pub enum Command {
 
     // --- since format 15
     /// `user.keelfs.default-ttl` in the form `1h inside`: the directory becomes a folder for temporary files. A file
-    /// that is created below it expires after `ttl_ns` nanoseconds, unless the file is moved out of the folder.
+    /// that is created below it or moved there expires after `ttl_ns` nanoseconds, unless the file is moved out of the
+    /// folder.
     SetInsideTtl {
         ino: Ino,
         ttl_ns: u64,

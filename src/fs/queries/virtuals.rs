@@ -7,8 +7,8 @@
 //! version, or would execute a compare-and-swap.
 //!
 //! Inodes can disappear by themselves. An *ephemeral* inode ends with its session, and others have a *deadline*. A
-//! *folder for temporary files* gives a deadline to each file that is created below it or moved there. Remaining times are measured
-//! from the last applied entry, because this module has no clock.
+//! *folder for temporary files* gives a deadline to each file that is created below it or moved there. Remaining times
+//! are measured from the last applied entry, because this module has no clock.
 
 use crate::commands::rename::MOVES_FORMAT;
 use crate::state::State;

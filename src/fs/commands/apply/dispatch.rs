@@ -5,7 +5,7 @@
 
 use crate::commands::cas::PutTarget;
 use crate::commands::names::RequestedMode;
-use crate::commands::ranges::{FilePosition, QuotaCheck};
+use crate::commands::ranges::FilePosition;
 use crate::commands::rename::SeenInodes;
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::{Entry, State};
@@ -79,7 +79,7 @@ impl State {
             Command::CopyRange { from, from_offset, to, to_offset, length } => {
                 let source = FilePosition { ino: *from, offset: *from_offset };
                 let target = FilePosition { ino: *to, offset: *to_offset };
-                self.copy_range(entry, source, target, *length, QuotaCheck::Enforce)
+                self.copy_file_range(entry, source, target, *length)
             }
             Command::SetAttributes { ino, changes } => self.set_attributes(entry, *ino, changes),
             Command::SetXattr { ino, name, value, mode } => self.set_xattr(entry, *ino, name, value, *mode),

@@ -276,6 +276,34 @@ async fn a_copy_is_whole_while_its_source_gets_contents_of_other_sizes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_file_can_be_copied_while_it_keeps_changing() {
+    let cluster = Cluster::start(1, [1]);
+    let client = connect(&cluster, 1).await;
+    client.write("/busy", pattern(MIB)).await.expect("a write");
+    let file = fs::File::options().write(true).open(cluster.at(1).join("busy")).expect("the file");
+    let is_over = std::sync::Arc::new(AtomicBool::new(false));
+    let writers = [0, 1, 2, 3].map(|offset| {
+        let (file, is_over) = (file.try_clone().expect("a handle"), is_over.clone());
+        std::thread::spawn(move || {
+            while !is_over.load(SeqCst) {
+                file.write_all_at(b"x", offset).expect("a write");
+            }
+        })
+    });
+    let mut copies = Vec::new();
+    for _ in 0..20 {
+        copies.push(client.copy("/busy", "/copy", WriteOptions::new()).await);
+    }
+    is_over.store(true, SeqCst);
+    for writer in writers {
+        writer.join().expect("a writer");
+    }
+    for copy in copies {
+        assert_eq!(copy.expect("a copy").size(), MIB as u64);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_busy_file_is_not_taken_for_a_failed_cluster() {
     let cluster = Cluster::start(1, [1]);
     let options = ConnectOptions::new().nodes(&cluster.address(1)).timeout(Duration::from_secs(6));
