@@ -8,8 +8,7 @@
 //! 3. The kernel finds inode 12 at `work/7` too.
 //!
 //! The mount answers the lookup in step 3 with `ESTALE`. The kernel then starts the rename again, once, and finds no
-//! source. A lookup does not say what it is for, so this may also hit a rename that has no such source. That rename
-//! succeeds at its second try.
+//! source. This may also hit a rename whose target has just had another name. That rename succeeds at its second try.
 
 use crate::callers::{UNKNOWN_THREAD, intent};
 use crate::kernel_cache::rename_sources::{Lookups, Source};
@@ -54,7 +53,7 @@ impl Call {
         let at_source = self.ask(ask::lookup(source.at.parent, source.at.name.clone())).await;
         let is_hard_link = at_source.is_ok_and(|found| found.ino == source.ino);
         // Some other calls, such as `inotify_add_watch`, would pass `ESTALE` on to the program.
-        if is_hard_link || !self.may_be_renaming().await {
+        if is_hard_link || !self.may_be_renaming_to(target).await {
             return Ok(());
         }
 
@@ -66,12 +65,15 @@ impl Call {
         Err(Errno::ESTALE)
     }
 
-    async fn may_be_renaming(&self) -> bool {
+    async fn may_be_renaming_to(&self, target: &Location) -> bool {
         let tid = self.tid;
         // The replay process only repeats renames that have happened, to raise their events.
         if self.mounted.replay.is_replay(tid) {
             return false;
         }
-        tokio::task::spawn_blocking(move || intent::may_be_renaming(tid)).await.unwrap_or(true)
+        // The kernel starts again only once, and the lookup of the source must not use that up.
+        let name = target.name.clone();
+        let may_be_target = move || intent::created_name(tid).is_none_or(|created| created == name.as_bytes());
+        tokio::task::spawn_blocking(move || intent::may_be_renaming(tid) && may_be_target()).await.unwrap_or(true)
     }
 }

@@ -57,6 +57,18 @@ def renames():
     (HERE / "work/0").rename(HERE / "work/link-0")
     assert (HERE / "work/0").exists()
 
+    # Source and target have both just had other names, which the kernel has cached. That is no race.
+    for job in range(5):
+        for name in "ac":
+            (HERE / f"{name}{job}").touch()
+        for _ in range(100):
+            for name in "ac":
+                (HERE / f"{name}{job}").stat()
+            time.sleep(0.002)
+        (THERE / f"a{job}").rename(THERE / f"b{job}")
+        (THERE / f"c{job}").rename(THERE / f"d{job}")
+        (HERE / f"b{job}").rename(HERE / f"d{job}")
+
     # The source of this rename has just had another name, so the rename starts again. It has no path to resolve.
     os.chdir(HERE / "queue")
     for job in range(ROUNDS):
