@@ -54,14 +54,19 @@ impl Plan {
             read => read.map_err(|why| failed("read", &file, &why))?,
         };
         let damaged = "it is damaged; write it again with `keelfs nightly on DIR --keep COUNT`";
-        let StoredPlan { keep, increments, every_seconds } =
-            toml::from_slice(&bytes).map_err(|_| failed("use", &file, &damaged))?;
+        let stored = toml::from_slice(&bytes).ok().filter(|stored: &StoredPlan| stored.keep > 0);
+        let StoredPlan { keep, increments, every_seconds } = stored.ok_or_else(|| failed("use", &file, &damaged))?;
         Ok(Some(Plan { directory: directory.into(), keep, increments, every_seconds }))
+    }
+
+    /// Where this plan is stored.
+    pub(crate) fn file(&self) -> PathBuf {
+        self.directory.join(PLAN_FILE)
     }
 
     /// Store this plan in its directory.
     pub(crate) fn store(&self) -> Result {
-        let file = self.directory.join(PLAN_FILE);
+        let file = self.file();
         let Plan { keep, increments, every_seconds, .. } = *self;
         let values = toml::to_string(&StoredPlan { keep, increments, every_seconds });
         let values = values.map_err(|why| failed("write", &file, &why))?;

@@ -28,7 +28,7 @@ use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
 
@@ -102,13 +102,18 @@ async fn with_lock(args: &NightlyRunArgs, plan: &mut Plan, last_run: &mut LastRu
     remote.with_all_nodes(work).await?
 }
 
-/// Replaces this machine's plan with that of its directory. A directory without a plan gets that of this machine.
+/// Replaces this machine's plan with that of its directory. A directory without a plan gets one in [`LockedRun::run`].
 fn adopt_stored_plan(plan: &mut Plan) -> ExitResult {
-    match Plan::stored_in(&plan.directory)? {
-        Some(stored) => *plan = stored,
-        None => plan.store()?,
-    }
+    let Some(stored) = Plan::stored_in(&plan.directory)? else { return Ok(()) };
+    // Somebody may have raised `keep` only here: with an editor, or with a release that stores no plan.
+    let is_own_newer = modified(Path::new(settings::SETTINGS)) > modified(&plan.file());
+    let keep = if is_own_newer { stored.keep.max(plan.keep) } else { stored.keep };
+    *plan = Plan { keep, ..stored };
     Ok(())
+}
+
+fn modified(file: &Path) -> Option<SystemTime> {
+    file.metadata().and_then(|found| found.modified()).ok()
 }
 
 /// A run that holds the lock.
@@ -148,6 +153,11 @@ impl LockedRun<'_> {
 
         series.archives.push(new.clone());
         let deleted = self.prune(&series)?;
+        // Only a plan that has just pruned the directory is stored: one of a machine that always skips may keep less.
+        // A full directory also has space for the file only now.
+        if Plan::stored_in(&self.plan.directory)?.is_none() {
+            self.plan.store()?;
+        }
         Ok(RunOutcome { newest: new.path, is_own: true, deleted })
     }
 

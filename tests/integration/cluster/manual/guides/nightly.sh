@@ -150,6 +150,11 @@ refused 'give --keep' ssh keel2 keelfs nightly on $backups
 ssh keel2 keelfs nightly on $backups --keep 1 --increments 0
 rm nas/keelfs/keelfs-plan.toml
 ssh keel1 keelfs nightly run
+# A run that makes no backup stores no plan.
+mv nas/keelfs/keelfs-plan.toml nas
+says 'no backup is due' ssh keel2 keelfs nightly run --if-due
+test ! -e nas/keelfs/keelfs-plan.toml
+mv nas/keelfs-plan.toml nas/keelfs
 ssh keel2 keelfs nightly run
 has_archives '1-full 2-changes 3-changes 4-changes 5-full 7-changes 8-full 9-full 10-full 11-full'
 rm nas/keelfs/00001[01]-*
