@@ -57,7 +57,9 @@ impl Snapshot {
             Existing::Refuse | Existing::Replace => None,
         };
         let deleted_files_filter = deleted_files_filter(plan.as_ref(), source, found, destination);
-        let is_rollback = plan.is_some() && existing == Existing::Replace && from == to;
+        // The directory may have been renamed since the snapshot.
+        let is_same_directory = from == to || found.is_some_and(|found| found.ino == source.ino.live());
+        let is_rollback = plan.is_some() && existing == Existing::Replace && is_same_directory;
         Ok(Restore {
             live,
             origin,

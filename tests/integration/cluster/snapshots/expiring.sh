@@ -16,6 +16,9 @@ refused "$omits" keelfs snapshot restore s /app --replace --force
 refused "$omits" keelfs snapshot restore s /app --replace --dry-run
 refused "$omits" keelfs restore s.tar /app --replace --force
 refused 'would delete /uploads/old' keelfs snapshot restore s / --replace --tls key
+mv mnt1/app mnt1/renamed
+refused 'would delete /renamed/uploads/old' keelfs snapshot restore s /app --to /renamed --replace
+mv mnt1/renamed mnt1/app
 
 # Neither new content nor the end of its expiry puts the file into the snapshot.
 echo more >>mnt1/app/uploads/old
