@@ -6,7 +6,7 @@
 
 use crate::client::NewMode;
 use crate::limits::{XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
-use rustix::fs::{Access, XattrFlags, access, fremovexattr, fsetxattr, getxattr, listxattr};
+use rustix::fs::{Access, XattrFlags, access, fremovexattr, fsetxattr, getxattr, lgetxattr, listxattr};
 use rustix::process::geteuid;
 use std::fs::{File, Metadata, Permissions};
 use std::io::{Error, ErrorKind, Result};
@@ -67,6 +67,7 @@ pub fn hidden_beside<T>(target: &Path, create: impl FnMut(&Path) -> Result<T>) -
 /// A rename puts another inode at the path. The content is written into the old inode instead in these cases:
 ///
 /// * The target has other names, which would keep the old content.
+/// * The target is in a mount of keelfs and has an expiry, which would end with the old inode.
 /// * Standard output is open on the target, as for the path `/dev/stdout`, and would stay with the old inode.
 /// * The copy cannot get the owner or an attribute of the target.
 pub fn install(copy: NamedTempFile, target: &Path) -> Result<()> {
@@ -78,7 +79,7 @@ pub fn install(copy: NamedTempFile, target: &Path) -> Result<()> {
 
     let is_stdout =
         rustix::fs::fstat(std::io::stdout()).is_ok_and(|out| (out.st_dev, out.st_ino) == (old.dev(), old.ino()));
-    if old.nlink() == 1 && !is_stdout {
+    if !must_keep_inode(target, &old) && !is_stdout {
         let adopted = adopt_attributes(copy.as_file(), target, &old);
         if adopted.is_ok() {
             match copy.persist(target) {
@@ -92,6 +93,11 @@ pub fn install(copy: NamedTempFile, target: &Path) -> Result<()> {
     let mut in_place = File::create(target)?;
     std::io::copy(&mut content, &mut in_place)?;
     in_place.sync_all()
+}
+
+/// Whether `target`, whose metadata is `old`, has other names or an expiry.
+pub fn must_keep_inode(target: &Path, old: &Metadata) -> bool {
+    old.nlink() != 1 || lgetxattr(target, "keelfs.ttl", &mut [0; 32]).is_ok()
 }
 
 /// Gives `copy` the owner, the extended attributes and the mode of `target`, whose metadata is `old`.

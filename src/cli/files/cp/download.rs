@@ -13,7 +13,6 @@ use crate::client::{self, ATTEMPTS, TreePath};
 use crate::machine::error::{Context, ExitResult};
 use std::fs::File;
 use std::io::{Seek, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 impl Copier<'_> {
@@ -25,7 +24,7 @@ impl Copier<'_> {
     pub async fn download(&self, from: &TreePath, to: &Path, item: &FileInfo, is_named: bool) -> ExitResult<u64> {
         let failed = || format!("cannot write {}", Endpoint::Local(to.into()));
         let target = if is_named { modes::target(to).context(failed)? } else { to.into() };
-        let has_other_names = target.symlink_metadata().is_ok_and(|existing| existing.nlink() != 1);
+        let must_keep_inode = target.symlink_metadata().is_ok_and(|old| modes::must_keep_inode(&target, &old));
 
         let preserved = self.preserved(&Endpoint::Tree(from.clone()), item).await?;
         // With `--preserve`, the copy is private until it gets the owner and the mode of its source.
@@ -38,16 +37,19 @@ impl Copier<'_> {
             modes::install(copy, &target).context(failed)?;
             return Ok(size);
         };
-        if has_other_names {
-            // The other names must get the new content too, so `install` writes into the target's inode, and discards
-            // the copy. It is therefore the target that needs the attributes of the source.
+        if must_keep_inode {
+            // `install` discards the copy, so it is the target that needs the attributes of the source.
             modes::install(copy, &target).context(failed)?;
             set_local(&target, preserved).context(failed)?;
         } else {
             // The copy gets the attributes of the source, and so needs nothing from the file that it replaces. A plain
             // rename is enough.
-            set_local(copy.path(), preserved).context(failed)?;
-            copy.into_temp_path().persist(&target).map_err(std::io::Error::from).context(failed)?;
+            let set = set_local(copy.path(), preserved);
+            // As with cp(1), the content arrives even on a file system without access lists. The copy stays private.
+            if set.as_ref().err().is_none_or(|why| why.raw_os_error() == Some(libc::EOPNOTSUPP)) {
+                copy.into_temp_path().persist(&target).map_err(std::io::Error::from).context(failed)?;
+            }
+            set.context(|| format!("cannot set the attributes of {}", target.display()))?;
         }
         Ok(size)
     }

@@ -119,3 +119,12 @@ without_capabilities keelfs cp :/key own
 cmp source own
 is 400 stat -c %a own
 refused denied without_capabilities keelfs cp :/key foreign
+
+# A copy into a mount keeps the expiry of its target, as cp(1) does.
+echo fresh | keelfs write /fresh
+for flag in --recursive --preserve; do
+    echo old | keelfs write /token --ttl 1h
+    keelfs cp "$flag" :/fresh "$TEST_DIRECTORY/mnt1/token"
+    is fresh keelfs read /token
+    attribute ttl "$TEST_DIRECTORY/mnt1/token"
+done
