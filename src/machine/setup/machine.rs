@@ -157,7 +157,10 @@ impl Machine {
     /// Takes the options of the inviting machine, unless the administrator has declined them with `-o defaults`.
     fn inherit_options(&mut self, invitation: &Invitation) {
         if !self.options.iter().any(|option| option == "defaults") {
-            self.inherited_options = self.add_options(&fuse::split(&invitation.options));
+            let mut offered = fuse::split(&invitation.options);
+            // These show deleted files to other users. Each machine must choose that for itself.
+            offered.retain(|option| option.strip_prefix("snapshots=").is_none_or(|who| matches!(who, "root" | "off")));
+            self.inherited_options = self.add_options(&offered);
         }
     }
 
