@@ -19,7 +19,9 @@ use crate::limits::STAGED_CONTENT_BYTES_MAX;
 use crate::machine::console::{shell_word, warn};
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::lock::guard::mask_signals;
+use crate::machine::mounted_path::MountedPath;
 use crate::text::{plain, printable};
+use crate::timing::DEFAULT_TIMEOUT;
 use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags, StatVfsMountFlags, accessat, statvfs};
 use std::ffi::OsString;
 use std::fs::File;
@@ -90,6 +92,7 @@ impl Update {
     /// Makes the update, and returns the number of attempts. If the file was or may have been changed, signals stay
     /// blocked afterwards, so that no signal ends the process before it has reported the outcome.
     pub fn run(&self) -> ExitResult<u32> {
+        self.check_mount_answers()?;
         let began = Instant::now();
         let mut tries = 0_u32;
         // The longest time that any attempt has spent on a draft. The latest attempt alone would not show how long a
@@ -123,6 +126,17 @@ impl Update {
             let attempt_time = attempt_began.elapsed();
             draft_time = draft_time.max(draft_began.as_ref().map_or(Duration::ZERO, Instant::elapsed));
             std::thread::sleep(random_pause(attempt_time, tries, draft_time).min(left));
+        }
+    }
+
+    /// Without a majority, calls on the mount wait without a limit, and updates from cron would pile up. A short
+    /// `timeout` is meant for conflicts, and must not fail an update during a failover.
+    fn check_mount_answers(&self) -> ExitResult {
+        match MountedPath::find(&self.path, self.timeout.max(DEFAULT_TIMEOUT)) {
+            Err(why) if why.kind() == ErrorKind::TimedOut => {
+                Err(self.error(Exit::Unavailable, "its mount does not answer; see `keelfs status`"))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -8,6 +8,7 @@ soon refused 'no majority' keelfs ls / --timeout 1s
 script=$!
 soon grep -q 'waits for a majority' cluster/mount-1.log
 refused 'mnt1 does not respond' keelfs doctor
+exits_with 5 keelfs update mnt1/config -- cat
 kill -0 "$script"
 keelfs cluster restart 2 3
 wait "$script"
