@@ -5,7 +5,6 @@ use crate::cli::find;
 use crate::cli::output::Output;
 use crate::machine::console::warn;
 use crate::machine::error::ExitResult;
-use crate::machine::host::fstab::FSTAB;
 use crate::machine::mount::next_boot;
 use crate::machine::process::runtime::block_on;
 use crate::machine::systemd::{generator, remount, retire_if_removed, shutdown};
@@ -24,7 +23,7 @@ pub fn run(command: SystemdCommand, output: Output) -> ExitResult {
         SystemdCommand::CheckFstab => block_on(async {
             let overlaps = next_boot::overlaps(&find::node_of_package()?).await;
             for failure in next_boot::bad_options().into_iter().chain(overlaps) {
-                warn(&format!("correct {FSTAB}: {failure}"));
+                warn(&failure);
             }
             Ok(())
         }),

@@ -57,6 +57,11 @@ impl MountInfo {
         self.has_fs_option("allow_other") || self.has_fs_option(&format!("user_id={uid}"))
     }
 
+    /// Whether the file system is read-only, and not only this one of its mounts.
+    pub fn is_read_only(&self) -> bool {
+        self.has_fs_option("ro")
+    }
+
     fn has_fs_option(&self, option: &str) -> bool {
         self.fs_options.split(',').any(|own| own == option)
     }

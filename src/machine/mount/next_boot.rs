@@ -1,4 +1,4 @@
-//! Finds the lines of `/etc/fstab` that the next boot would refuse. Their mounts may still run, with an earlier release.
+//! Finds the mounts that the next boot or remount would refuse. They may still run, with an earlier release.
 
 use super::options::mount_options;
 use super::overlap::MountedDirectory;
@@ -28,21 +28,27 @@ pub fn bad_options() -> Vec<String> {
     lines().iter().filter_map(|line| Some(failure(&line.target, &options_of(line).err()?))).collect()
 }
 
-/// A [`failure`] for each line that overlaps the node's mount or another line. Only the nodes can tell whether two
+/// A [`failure`] for each line or node's mount that overlaps another mount. Only the nodes can tell whether two
 /// lines name one cluster, so a line whose nodes do not respond is left out.
 pub async fn overlaps(local: &Local) -> Vec<String> {
     let of_node = directory_of_node(local);
     let mut lines = lines();
-    lines.retain(|line| !options_of(line).is_ok_and(|options| options.may_overlap));
+    // An earlier release has allowed overlapping mounts by hand, which fstab does not show.
+    let targets: Vec<PathBuf> = lines.iter().map(|line| line.target.clone()).collect();
+    let mut failures = Vec::new();
+    if let Some(directory) = &of_node
+        && let Err(why) = directory.check_remount(&targets)
+    {
+        failures.push(failure(directory.point(), &why));
+    }
     if lines.len() + usize::from(of_node.is_some()) < 2 {
-        return Vec::new();
+        return failures;
     }
     // Lines with `noauto` come last, and do not exclude each other: the user may mount one at a time.
     lines.sort_by_key(|line| line.has("noauto"));
     let directories = join_all(lines.iter().map(|line| directory_of_line(line, local))).await;
 
     let mut mounted = Vec::from_iter(of_node);
-    let mut failures = Vec::new();
     for (line, directory) in lines.iter().zip(directories) {
         let Some(directory) = directory else { continue };
         match mounted.iter().try_for_each(|earlier| directory.check_beside(earlier)) {
@@ -65,22 +71,23 @@ fn options_of(line: &FstabLine) -> ExitResult<MountOptions> {
     mount_options(&options)
 }
 
-/// `None`: the node mounts nothing, or allows overlaps.
+/// `None`: the node mounts nothing.
 fn directory_of_node(local: &Local) -> Option<MountedDirectory> {
     let (_, settings) = local.settings_of_node()?;
-    if mount_options(&settings.options).is_ok_and(|options| options.may_overlap) {
-        return None;
-    }
+    let options = mount_options(&settings.options).ok()?;
     let node = local.open_node().ok().filter(|node| !node.removed)?;
-    Some(MountedDirectory::new(node.cluster, b"", "/", settings.mount.as_ref()?))
+    Some(MountedDirectory::new(node.cluster, b"", "/", settings.mount.as_ref()?).with_options(&options))
 }
 
 async fn directory_of_line(line: &FstabLine, local: &Local) -> Option<MountedDirectory> {
     let export = line.export().ok()?;
     let remote = connect(line.clone(), local.keys_for(&export.nodes)).await?;
     let cluster = remote.cluster().await.ok()?;
-    let scope = remote.keys().and_then(Keys::limit).map(|scope| scope.path.clone()).unwrap_or_default();
-    Some(MountedDirectory::new(cluster, &scope, &export.path, &line.target))
+    let scope = remote.keys().and_then(Keys::limit);
+    let mut options = options_of(line).unwrap_or_default();
+    options.read_only |= scope.as_ref().is_some_and(|scope| scope.read_only);
+    let scope_path = scope.map(|scope| scope.path.clone()).unwrap_or_default();
+    Some(MountedDirectory::new(cluster, &scope_path, &export.path, &line.target).with_options(&options))
 }
 
 /// Uses another thread, because the lookup of names may hang.

@@ -14,6 +14,7 @@
 //!
 //! `/proc/net/unix` is parsed by hand, because the crate procfs fails if any socket has a name that is not UTF-8.
 
+use crate::fuse::MountOptions;
 use crate::fuse::table::{self, parse_device};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::host::mount_table::{Device, MountTable};
@@ -48,6 +49,8 @@ pub struct MountedDirectory {
     hashed_path: String,
     /// The mount point.
     at: PathBuf,
+    /// Two read-only mounts can destroy nothing, and so may overlap.
+    is_read_only: bool,
 }
 
 impl MountedDirectory {
@@ -57,10 +60,15 @@ impl MountedDirectory {
         let parts = [&cluster.as_bytes()[..]].into_iter().chain(components.into_iter().take(DEPTH_MAX));
         // Keep the top 24 bits of each hash, as six hex digits.
         let hashed_path = parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect();
-        MountedDirectory { cluster, hashed_path, at: at.into() }
+        MountedDirectory { cluster, hashed_path, at: at.into(), is_read_only: false }
     }
 
-    /// The same directory for a mount with the option `nosharecache`.
+    /// The same directory for a mount with these options.
+    pub fn with_options(self, options: &MountOptions) -> MountedDirectory {
+        let directory = MountedDirectory { is_read_only: options.read_only, ..self };
+        if options.may_overlap { directory.allowing_overlaps() } else { directory }
+    }
+
     pub fn allowing_overlaps(self) -> MountedDirectory {
         MountedDirectory { hashed_path: OVERLAPS_NOTHING.into(), ..self }
     }
@@ -69,7 +77,7 @@ impl MountedDirectory {
     pub fn claim<T>(&self, mount: impl FnOnce() -> ExitResult<T>) -> ExitResult<(T, Option<UnixDatagram>)> {
         // A boot makes its mounts at the same time, and neither would find the other.
         let _mounting = self.wait_for_other_mounts();
-        self.check()?;
+        self.check(&[])?;
         let mounted = mount()?;
         Ok((mounted, self.socket(CLAIM)))
     }
@@ -80,8 +88,8 @@ impl MountedDirectory {
     }
 
     /// Fails if a mount overlaps this one. The private mount of another user does not count, because this user's
-    /// programs cannot reach it.
-    fn check(&self) -> ExitResult {
+    /// programs cannot reach it. Nor do the `ignored` devices.
+    fn check(&self, ignored: &[Device]) -> ExitResult {
         let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
         let sockets = String::from_utf8_lossy(&sockets);
         let others = sockets
@@ -93,15 +101,29 @@ impl MountedDirectory {
         let user = rustix::process::geteuid().as_raw();
         let MountTable(mut mounts) = MountTable::own();
         mounts.retain(|mount| mount.is_ours() && devices.contains(&mount.device) && mount.admits(user));
-        match mounts.iter().find(|mount| mount.path != self.at) {
+        mounts.retain(|mount| !(self.is_read_only && mount.is_read_only()));
+        match mounts.iter().find(|mount| mount.path != self.at && !ignored.contains(&mount.device)) {
             Some(other) => Err(refusal(&other.path)),
             None => Ok(()),
         }
     }
 
+    /// Fails if a new mount would be refused, after the present one and those at the `replaced` points have ended.
+    pub fn check_remount(&self, replaced: &[PathBuf]) -> ExitResult {
+        let MountTable(mut mounts) = MountTable::own();
+        mounts.retain(|mount| mount.path == self.at || replaced.contains(&mount.path));
+        let ignored: Vec<Device> = mounts.iter().map(|mount| mount.device).collect();
+        self.check(&ignored)
+    }
+
+    pub fn point(&self) -> &Path {
+        &self.at
+    }
+
     /// Fails if this mount would be refused after `other` has been made.
     pub fn check_beside(&self, other: &MountedDirectory) -> ExitResult {
-        if self.at != other.at && self.overlaps(&other.hashed_path) { Err(refusal(&other.at)) } else { Ok(()) }
+        let is_harmless = self.at == other.at || (self.is_read_only && other.is_read_only);
+        if !is_harmless && self.overlaps(&other.hashed_path) { Err(refusal(&other.at)) } else { Ok(()) }
     }
 
     /// Whether this directory contains the directory with the hashed path `other`, or is contained in it.

@@ -298,6 +298,15 @@ fn of_overlapping_mounts_that_start_together_one_is_made() {
     assert_eq!((ended.iter().filter(|status| status.success()).count(), mounted.len()), (1, 1));
     succeeds(&mut keelfs(&["umount", text(mounted[0])]));
 
+    // Only read-only mounts may overlap.
+    let tree = format!("{node}:/");
+    for (point, options, code) in [(0, "ro", 0), (1, "ro", 0), (2, "rw", 32)] {
+        assert_eq!(helper(&cluster, &[&tree, text(&points[point]), "-o", options]).0, Some(code));
+    }
+    for point in &points[..2] {
+        succeeds(&mut keelfs(&["umount", text(point)]));
+    }
+
     // The mount beside a node counts before it has reached its cluster, and a mount with `nosharecache` never counts.
     let id = cluster.id.to_string();
     let beside_node = |nodes: &str, point: &Path| keelfs(&["mount", nodes, text(point), "--cluster", &id, "--at-once"]);

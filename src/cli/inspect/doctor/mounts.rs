@@ -79,7 +79,10 @@ pub fn check(local: &Local) -> Vec<Finding> {
 /// Finds the lines of fstab that would be refused, because another mount shows the same files.
 pub async fn check_overlaps(local: &Local) -> Vec<Finding> {
     let overlaps = next_boot::overlaps(local).await;
-    overlaps.into_iter().map(|refusal| CHECK.bad(refusal, format!("correct {FSTAB}"))).collect()
+    overlaps
+        .into_iter()
+        .map(|refusal| CHECK.bad(refusal, format!("unmount one of the two, and correct {FSTAB} if it has that mount")))
+        .collect()
 }
 
 /// The mount that the node's settings ask for. `None` also if the node does not exist, or has left its cluster.

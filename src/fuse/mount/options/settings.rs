@@ -122,7 +122,8 @@ impl Default for MountOptions {
 }
 
 impl MountOptions {
-    /// The options that affect programs and are no defaults, for `keelfs sessions`. The text has no paths and no addresses.
+    /// The options that affect programs and are no defaults, for `keelfs sessions`. The text has no paths and no
+    /// addresses.
     pub(crate) fn summary(&self) -> String {
         let timeout = format!("timeout={}s", self.timeout.as_secs_f64());
         let options = [

@@ -76,11 +76,9 @@ pub async fn serve(
     let forbids_writes = scope.as_ref().is_some_and(|scope| scope.read_only);
     let options = MountOptions { read_only: options.read_only || forbids_writes, ..options };
     let scope_path = scope.map(|scope| scope.path.clone()).unwrap_or_default();
-    let may_overlap = options.may_overlap;
-    let directory_in = |cluster| {
-        let directory = MountedDirectory::new(cluster, &scope_path, &request.export.path, dir);
-        if may_overlap { directory.allowing_overlaps() } else { directory }
-    };
+    let chosen = options.clone();
+    let directory_in =
+        |cluster| MountedDirectory::new(cluster, &scope_path, &request.export.path, dir).with_options(&chosen);
 
     // Mount and wait for the cluster, in either order.
     let cluster = Cluster { request, keys, dir, freshness: options.freshness };
