@@ -11,7 +11,11 @@ fn run_scenes(script: &str) {
     if lacks("root python3 setfacl cc") {
         return;
     }
-    let cluster = Cluster::start(1, [1]);
+    let cluster = Cluster::start_with(1, [1], &["--tls"]);
+    // The mount is that of another user, who needs a certificate.
+    let mut copy_keys = Command::new("sh");
+    copy_keys.args(["-ec", "cp -r cluster/keys/client keys; chown -R 1234 keys; chmod 755 ."]);
+    run(copy_keys.current_dir(cluster.outside("")), None, TEST_LIMIT).expect_success();
     let mut python = Command::new("python3");
     python.arg("-B").arg(format!("{SOURCES}/{script}"));
     python.arg(keelfs().get_program()).arg(cluster.address(1)).arg(cluster.at(1));

@@ -7,7 +7,7 @@ unmount() {
 }
 trap unmount EXIT
 
-"$KEELFS" mount "$NODE" "$DIR/other" --background --log "$DIR/log/other"
+"$KEELFS" mount "$NODE" "$DIR/other" -o nosharecache --background --log "$DIR/log/other"
 setpriv --bounding-set=-sys_ptrace "$KEELFS" mount "$NODE" "$DIR/m" --background --log "$DIR/log/m"
 
 # The file is already open when it becomes shorter. The shell has no command for lseek.

@@ -54,7 +54,7 @@ class Kernel:
             "LD_PRELOAD": library,
             "SCRIPT_SOCKET": str(device.fileno()),
         }
-        command = [*AS_STRANGER, program, "mount", address, "scripted"]
+        command = [*AS_STRANGER, program, "mount", address, "scripted", "--tls", "keys"]
         with device:
             self.mount = subprocess.Popen(command, env=os.environ | variables, pass_fds=[device.fileno()])
         self.last_request = 0

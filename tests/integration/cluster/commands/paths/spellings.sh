@@ -81,6 +81,8 @@ says 'did you mean /site/d?' keelfs keys client cluster/keys/authority keys --pa
 # The reverse hint needs a machine with only one cluster, and other tests have theirs.
 cat >alone <<END
 findmnt -nl -o TARGET -t fuse.keelfs | grep -vx "$top/bind" | xargs -d '\n' umount -cil
+# A mount that has stayed would explain a missing hint.
+findmnt -nl -o TARGET -t fuse.keelfs
 "\$@"
 END
 for path in /site/d/f :/site/d/f; do
