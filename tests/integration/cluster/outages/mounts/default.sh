@@ -18,7 +18,7 @@ test ! -e missing
 mounted idle "$NODE1" -o timeout=1s
 mkdir mnt1/work
 top=$PWD
-cd mnt1/work
+cd mnt1/work || exit
 keelfs cluster kill 2 3
 soon exits_with 124 timeout 2 cat ../config
 cat ../config &
@@ -26,4 +26,4 @@ reader=$!
 keelfs umount "$top/idle"
 keelfs cluster stop
 exits_with 1 wait "$reader"
-cd "$top"
+cd "$top" || exit
