@@ -546,7 +546,7 @@ async fn final_expiry(client: &Client, to: &WriteTarget, seen: Option<&Attribute
     match client.xattr(ino, attribute.into()).await? {
         // The attribute `ttl` of a file that is due reads as 0, but setting 0 would make the file permanent.
         Some(ttl) if ttl == "0" => Ok(ExpiryChange::After { ns: 1 }),
-        Some(ttl) => Ok(syntax::parse_ttl(ttl.strip_suffix(b" own").unwrap_or(&ttl))?),
+        Some(ttl) => Ok(syntax::parse_ttl(&ttl)?),
         None => Ok(ExpiryChange::Clear),
     }
 }

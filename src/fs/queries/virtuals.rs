@@ -38,8 +38,8 @@ impl State {
             Virtual::Ttl => self.seconds_left(inode).map(|seconds| seconds.to_string()),
             Virtual::Expires => self.expires(inode).map(|seconds| seconds.to_string()),
             Virtual::DefaultTtl => {
-                let word = if inode.is_temporary_folder() { inode.default_ttl_ns().suffix() } else { " own" };
-                default_ttl(inode).map(|seconds| format!("{seconds}{word}"))
+                // The suffix is " inside" or " unchanged" for a folder for temporary files, and otherwise empty.
+                default_ttl(inode).map(|seconds| format!("{seconds}{}", inode.default_ttl_ns().suffix()))
             }
             Virtual::Ephemeral => inode.ephemeral().map(|_| "session".to_string()),
             Virtual::Quota => self.quotas.get(&ino).map(|quota| syntax::quota_text(*quota)),

@@ -47,8 +47,8 @@ set_attribute default-ttl '1h own' mnt1/leases
 keelfs backup /leases --to leases.tar
 keelfs restore leases.tar /restored
 tar -xf leases.tar -C mnt1/untarred --xattrs --xattrs-include='*'
-is '3600 own' attribute default-ttl mnt1/restored
-is '3600 own' attribute default-ttl mnt1/untarred
+is 3600 attribute default-ttl mnt1/restored
+is 3600 attribute default-ttl mnt1/untarred
 
 # tar creates the files of an increment in the folder, where they would get its expiry.
 keelfs backup /app --to first.tar
