@@ -16,6 +16,12 @@ pub enum SystemdCommand {
         #[arg(long, default_value = "5m", value_parser = super::values::duration)]
         timeout: Duration,
     },
+    /// Before an upgrade or a downgrade of the package: print the format that this machine's node must read
+    Format {
+        /// Print the newest format that this program reads instead
+        #[arg(long)]
+        supported: bool,
+    },
     /// After an upgrade of the package: name the lines of /etc/fstab that the next boot would refuse
     CheckFstab,
     /// After the node has ended: disable its service, if the cluster has removed the node

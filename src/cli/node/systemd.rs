@@ -3,17 +3,23 @@
 use crate::cli::args::SystemdCommand;
 use crate::cli::find;
 use crate::cli::output::Output;
+use crate::fs::FORMAT;
 use crate::machine::console::warn;
 use crate::machine::error::ExitResult;
 use crate::machine::mount::next_boot;
 use crate::machine::process::runtime::block_on;
-use crate::machine::systemd::{generator, remount, retire_if_removed, shutdown};
+use crate::machine::systemd::{format_of_cluster, generator, remount, retire_if_removed, shutdown};
 use crate::machine::turn::restart;
 
 pub fn run(command: SystemdCommand, output: Output) -> ExitResult {
     match command {
         // At each boot and reload of systemd: orders other units around the node and the mounts.
         SystemdCommand::Generate { dir } => generator::generate(&dir),
+        // The packages of other releases read this output.
+        SystemdCommand::Format { supported } => {
+            let format = if supported { FORMAT } else { block_on(format_of_cluster())? };
+            output.print_text(&format.to_string())
+        }
         // After an upgrade of the package.
         SystemdCommand::Restart { timeout } => {
             let show_step = |step: &str| _ = output.print_text(&format!("keelfs: {step}"));

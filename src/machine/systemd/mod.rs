@@ -15,12 +15,23 @@ pub mod remount;
 pub mod shutdown;
 mod survivors;
 
-use crate::machine::error::ExitResult;
-use crate::machine::host::manager;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::host::{manager, mounts};
 use crate::machine::settings::local::Local;
+use crate::monitor::health;
 use crate::node::DataDirectory;
+use crate::timing::MAJORITY_TIMEOUT;
 
 /// Runs after the node's service has stopped. Disables the service if the node has left its cluster.
 pub fn retire_if_removed(local: &Local) -> ExitResult {
     if DataDirectory::is_removed(&local.data) { manager::disable_node() } else { Ok(()) }
+}
+
+/// The format of the cluster of this machine's node. Any one node can tell it, so this needs neither a majority nor
+/// this machine's node. Fails on a machine without a node, whose mounts work with any format.
+pub async fn format_of_cluster() -> ExitResult<u32> {
+    DataDirectory::read_identity(&mounts::data_of_node())?.check_member()?;
+    let remote = mounts::cluster_of_node(MAJORITY_TIMEOUT)?;
+    let reports = remote.reports(&remote.roster().await?).await;
+    health::format(&reports).ok_or_else(|| ExitError::failed("no node has told its format"))
 }
