@@ -3,6 +3,7 @@
 use crate::machine::error::{Context, ExitResult};
 use crate::telemetry::lines::Lines;
 use crate::text::{printable, size, unicode};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io::{ErrorKind, IsTerminal, Write, stderr, stdout};
 use std::time::{Duration, Instant};
 
@@ -61,6 +62,15 @@ pub fn raw(bytes: &[u8]) -> ExitResult<bool> {
         Err(why) if why.kind() == ErrorKind::BrokenPipe => Ok(false),
         result => result.map(|()| true).context(|| "cannot write to standard output".into()),
     }
+}
+
+/// Whether standard output or standard error has lost its reader. That is the only sign of a Ctrl-C on `ssh HOST
+/// COMMAND`: without a terminal, sshd sends the command no signal.
+pub fn has_lost_reader() -> bool {
+    let (out, err) = (stdout(), stderr());
+    // poll(2) reports an error or a hangup without being asked.
+    let mut streams = [PollFd::new(&out, PollFlags::empty()), PollFd::new(&err, PollFlags::empty())];
+    poll(&mut streams, Some(&Timespec::default())).is_ok_and(|lost| lost > 0)
 }
 
 /// A progress line on standard error, overwritten by each update. Nothing is printed unless standard error is a

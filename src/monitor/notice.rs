@@ -14,6 +14,7 @@ use crate::net::NodeId;
 const OF_MOUNTS: &str = "shutdown of mounts";
 const OF_NODE: &str = "shutdown of node ";
 const OF_TURN: &str = "turn of node ";
+const OF_WAITING: &str = "wait for the turn of node ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
@@ -25,6 +26,8 @@ pub enum Notice {
     /// Machines take *turns* to stop their nodes for an upgrade or a reboot, so that the majority stays. The machine of
     /// this node has the turn, or is checking whether it has (see `machine::turn`).
     Turn(NodeId),
+    /// The machine of this node waits for its turn. This only informs people, and holds back no machine.
+    Waiting(NodeId),
 }
 
 impl Notice {
@@ -35,6 +38,7 @@ impl Notice {
             Notice::Mounts(Some(node)) => format!("{OF_MOUNTS}, node {node}"),
             Notice::Node(node) => format!("{OF_NODE}{node}"),
             Notice::Turn(node) => format!("{OF_TURN}{node}"),
+            Notice::Waiting(node) => format!("{OF_WAITING}{node}"),
         }
     }
 
@@ -51,8 +55,10 @@ impl Notice {
             [_host, _process, OF_MOUNTS, last] => Some(Notice::Mounts(id_after("node ", last))),
             // `shutdown of mounts` alone, or with the two fields `node ID, key SERIAL` of a scoped client.
             [_host, _process, OF_MOUNTS, ..] => Some(Notice::Mounts(None)),
-            [_host, _process, purpose] if purpose.starts_with(OF_TURN) => id_after(OF_TURN, purpose).map(Notice::Turn),
-            [_host, _process, purpose] => id_after(OF_NODE, purpose).map(Notice::Node),
+            [_host, _process, purpose] => id_after(OF_NODE, purpose)
+                .map(Notice::Node)
+                .or(id_after(OF_TURN, purpose).map(Notice::Turn))
+                .or(id_after(OF_WAITING, purpose).map(Notice::Waiting)),
             _ => None,
         }
     }
@@ -62,7 +68,7 @@ impl Notice {
         match self {
             Notice::Mounts(node) => node,
             Notice::Node(node) => Some(node),
-            Notice::Turn(_) => None,
+            Notice::Turn(_) | Notice::Waiting(_) => None,
         }
     }
 }
@@ -81,6 +87,7 @@ mod tests {
         assert_eq!(notice("shutdown of node 12, key 00000000000000ff"), None);
         assert_eq!(notice("turn of node 12"), Some(Notice::Turn(12)));
         assert_eq!(notice("turn of node 12, key 00000000000000ff"), None);
+        assert_eq!(notice("wait for the turn of node 12"), Some(Notice::Waiting(12)));
         assert_eq!(notice("mount /srv/shutdown of mounts"), None);
     }
 }

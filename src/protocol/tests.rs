@@ -188,7 +188,7 @@ fn requests() -> Vec<Request> {
     ];
     let lead = [ChangeMembers { change: MemberChange::Lead { node: 2 }, wait_ms }.into()];
     let later = about_users.into_iter().chain(about_witnesses).chain(about_files).chain(about_sessions).chain(lead);
-    requests.into_iter().chain(queries().into_iter().map(query)).chain(later).collect()
+    requests.into_iter().chain(queries().into_iter().map(query)).chain(later).chain([GetUnitsDown {}.into()]).collect()
 }
 
 /// The remaining queries. The fields of a sample differ, so that a change of their order changes the bytes.

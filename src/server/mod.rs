@@ -33,7 +33,7 @@ mod requests;
 mod scoped;
 
 pub use dispatch::Dispatch;
-pub use requests::{Server, Traffic};
+pub use requests::{Server, Traffic, report_units_down};
 pub use scoped::ScopedServer;
 
 // Earlier names, kept for programs that use the library.

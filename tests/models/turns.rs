@@ -5,8 +5,8 @@
 //! Without any one of them, it finds a fault, and prints the steps that lead to it. Whoever changes a rule should
 //! change it here first.
 //!
-//! Absent: changes of the membership, and a notice that expires after its machine has read the notices. That takes a
-//! machine that is paused or cut off for 30 s.
+//! Absent: mounts and services, changes of the membership, and a notice that expires after its machine has read the
+//! notices. That takes a machine that is paused or cut off for 30 s.
 
 use std::collections::HashMap;
 

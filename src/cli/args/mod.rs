@@ -143,7 +143,7 @@ pub enum Subcommand {
         Example:\n  keelfs remount"
     )]
     Remount {
-        /// Restart the node even if the majority needs it, which pauses all machines
+        /// Do not wait for the turn. If the majority needs the node, its restart pauses all machines
         #[arg(long)]
         force: bool,
         /// How long to wait for this machine's turn to restart its node
@@ -152,9 +152,9 @@ pub enum Subcommand {
     },
     /// Reboot this machine as soon as the cluster can do without its node
     #[command(
-        after_help = "Waits for this machine's turn: no other machine has the turn, and a majority is ready without this \
-        machine's node. So all machines can run this at once. If no turn comes, nothing changes, and the exit code is \
-        5.\n\nExample:\n  keelfs reboot"
+        after_help = "Waits for this machine's turn: no other machine has the turn, a majority is ready without this \
+        machine's node, and the other machines have their mounts and services. So all machines can run this at once. If no \
+        turn comes, nothing changes, and the exit code is 5.\n\nExample:\n  keelfs reboot"
     )]
     Reboot {
         /// How long to wait for the turn

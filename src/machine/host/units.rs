@@ -26,6 +26,8 @@ pub struct Unit {
     pub state: String,
     /// The unit has exited without an error, and waits for its next start.
     pub repeats_after_success: bool,
+    /// On a machine that works, the unit is active. It is a daemon, or a command that sets something up.
+    pub stays_active: bool,
     /// The unit is a job: nothing shows that it is meant to keep running, so another start could repeat its work.
     pub is_job: bool,
     /// The unit counts as active, although its command has ended.
@@ -47,6 +49,15 @@ pub struct Unit {
 impl Unit {
     pub fn runs(&self) -> bool {
         matches!(&*self.state, "active" | "activating" | "reloading")
+    }
+
+    /// Whether the unit waits for its start, is starting, or is stopping.
+    pub fn is_changing(&self) -> bool {
+        match &*self.state {
+            "activating" => !self.repeats_after_success,
+            "deactivating" => true,
+            _ => self.is_queued && !self.runs(),
+        }
     }
 
     /// Whether a restart could repeat work that is under way.
@@ -82,6 +93,7 @@ impl Unit {
             name: value("Id").into(),
             state: value("ActiveState").into(),
             repeats_after_success: value("SubState") == "auto-restart" && value("Result") == "success",
+            stays_active: is_daemon || value("RemainAfterExit") == "yes",
             // A `Restart=` other than `no` shows that the command may safely run again.
             is_job: value("Restart") == "no" && !is_daemon,
             has_exited: value("SubState") == "exited",
@@ -109,6 +121,15 @@ pub fn show(names: &[String]) -> ExitResult<Vec<Unit>> {
 /// Those of these units that run, and the running units that systemd would stop together with them.
 pub fn running_with_dependents(names: Vec<String>) -> ExitResult<Vec<Unit>> {
     follow(names, |unit| unit.runs().then_some(&unit.dependents))
+}
+
+/// These units, and all that start after them, also indirectly. The search ends at targets and at systemd's own units,
+/// after which much of a machine starts.
+pub fn with_later_units(names: Vec<String>) -> ExitResult<Vec<Unit>> {
+    follow(names, |unit| {
+        let is_of_boot = unit.name.ends_with(".target") || unit.name.starts_with("systemd-");
+        (!is_of_boot).then_some(&unit.later)
+    })
 }
 
 /// Whether a stop of this job would stop a daemon, or cancel its start.

@@ -9,11 +9,13 @@ use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::mount::beside_node::{self, NodeMount};
 use crate::machine::mount::points::{self, is_usable};
 use crate::machine::process::runtime::block_on_one_thread;
+use crate::machine::turn::services;
 use crate::net::{DateError, Keys, keys};
 use crate::node::signals::Signals;
 use crate::node::{Claim, DataDirectory, NodeOptions, notify};
 use crate::proxy::Proxy;
 use crate::raft::Rewriting;
+use crate::server::report_units_down;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,6 +45,7 @@ pub fn run_node(
     rewriting: Rewriting,
     mount: Option<NodeMount>,
 ) -> ExitResult {
+    report_units_down(|| services::units_down().map_err(|why| why.message));
     let data = options.data.clone();
     let mount_point = mount.as_ref().map(|mount| mount.path.clone());
     let ended = block_on_one_thread(async {

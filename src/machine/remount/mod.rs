@@ -23,7 +23,7 @@ use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::host::mounts::REMOUNT_LOCK;
 use crate::machine::process::interruption::Interruption;
 use crate::machine::settings::local::Local;
-use crate::machine::turn::{self, Exemption, Permission};
+use crate::machine::turn::{self, Awaited, Exemption, Permission};
 use mounts::Mounts;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use std::fs::{File, OpenOptions};
@@ -89,12 +89,15 @@ enum NodeRestart {
 /// Waits until the node may restart. `None`: it may not, but the user has accepted that.
 async fn wait_for_turn(without_turn: WithoutTurn, show_step: &dyn Fn(&str)) -> ExitResult<Option<Permission>> {
     match without_turn {
-        WithoutTurn::Wait(limit) => turn::wait(limit, show_step).await.map(Some).map_err(|obstacle| {
-            let risk = format!("the restart of the node could pause all machines, because {obstacle}");
-            ExitError::failed(format!("{risk}. {}", obstacle.advice("To accept the pause, use --force")))
-        }),
+        WithoutTurn::Wait(limit) => {
+            turn::wait(Awaited::Services, limit, show_step).await.map(Some).map_err(|obstacle| {
+                let why = format!("this machine has not got its turn, because {obstacle}");
+                let advice = obstacle.advice("To remount anyway, use --force, which may pause all machines");
+                ExitError::failed(format!("{why}. {advice}"))
+            })
+        }
         WithoutTurn::Force => {
-            let tried = turn::wait(Duration::ZERO, show_step).await;
+            let tried = turn::wait(Awaited::Nodes, Duration::ZERO, show_step).await;
             if let Err(obstacle) = &tried {
                 warn(&format!("the restart of the node may pause all machines, because {obstacle}"));
             }

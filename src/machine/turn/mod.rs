@@ -9,30 +9,35 @@
 //!
 //! 1. Open the notice.
 //! 2. Read all notices. Give up if an older notice asks for the turn, or if the machine of a voter shuts down.
-//! 3. Ask the nodes. Give up unless a majority is ready without this node.
+//! 3. Ask the nodes. Give up unless a majority is ready without this node. Before a reboot or a remount, also give up
+//!    unless the other machines have their mounts and [`services`].
 //! 4. Stop the node, and close the notice only after that.
 //!
 //! If two machines try together, the one with the younger notice finds the older notice in step 2. If the other machine
 //! has closed its notice by then, step 3 shows whether that machine's node is down.
 //!
 //! A machine that gives up closes its notice, and tries again later. For example, machine 1 gives up because node 2 is
-//! not ready. A restart of node 2 may be the remedy, and an open notice of machine 1 would block that restart.
+//! not ready. A restart of node 2 may be the remedy, and an open notice of machine 1 would block that restart. So a
+//! machine that waits has only a [`Notice::Waiting`], for `keelfs status`.
 //!
 //! `tests/models/turns.rs` shows that each of these rules is needed.
 //!
 //! | file | contents |
 //! |---|---|
 //! | `rule` | steps 2 and 3, and who needs no turn |
+//! | `services` | the part of step 3 about mounts and services |
 //! | `restart` | the restart of the node in an upgrade of the package |
 //! | `reboot` | `keelfs reboot` |
 
 pub mod reboot;
 pub mod restart;
 mod rule;
+pub mod services;
 
 pub use rule::{Exemption, Obstacle};
 
 use crate::fs::SessionId;
+use crate::machine::console::has_lost_reader;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::host::{manager, mounts};
 use crate::machine::process::children::{Daemon, Service};
@@ -41,11 +46,20 @@ use crate::monitor::notice::Notice;
 use crate::net::NodeId;
 use crate::node::DataDirectory;
 use crate::proxy::Proxy;
-use crate::timing::MAJORITY_TIMEOUT_LONG;
+use crate::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What must work on the other machines.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Awaited {
+    /// Enough nodes for a majority. That suffices if this machine keeps its mount.
+    Nodes,
+    /// Also the mounts, and the [`services`] that start after them.
+    Services,
+}
 
 /// Why this machine may stop its node now.
 pub enum Permission {
@@ -66,12 +80,39 @@ impl Permission {
 }
 
 /// Waits until this machine may stop its node. Tries at least once, and after `limit` returns the obstacle of the last
-/// try. `show_step` gets a line whenever the machine begins to wait for something else.
-pub async fn wait(limit: Duration, show_step: &dyn Fn(&str)) -> Result<Permission, Obstacle> {
+/// try. The wait also ends when the output has lost its reader. `show_step` gets a line whenever the machine begins to
+/// wait for something else.
+pub async fn wait(awaited: Awaited, limit: Duration, show_step: &dyn Fn(&str)) -> Result<Permission, Obstacle> {
+    let waiting = waiting_notice();
+    let outcome = try_repeatedly(awaited, limit, waiting.as_ref(), show_step).await;
+    if let Some(waiting) = waiting {
+        waiting.close().await;
+    }
+    let permission = outcome?;
+    // The user may have cancelled the command during the last try.
+    if !limit.is_zero() && has_lost_reader() {
+        permission.release().await;
+        return Err(Obstacle::Cancelled);
+    }
+    Ok(permission)
+}
+
+/// The proxy for this machine's [`Notice::Waiting`], not yet opened. `None`: the machine has no node.
+fn waiting_notice() -> Option<Proxy> {
+    let node = DataDirectory::read_identity(&mounts::data_of_node()).ok()?.node;
+    Some(cluster().ok()?.proxy(&Notice::Waiting(node).purpose()))
+}
+
+async fn try_repeatedly(
+    awaited: Awaited,
+    limit: Duration,
+    waiting: Option<&Proxy>,
+    show_step: &dyn Fn(&str),
+) -> Result<Permission, Obstacle> {
     let begun = Instant::now();
     let mut last_told = String::new();
     loop {
-        let obstacle = match Box::pin(try_once()).await {
+        let obstacle = match Box::pin(try_once(awaited)).await {
             Ok(permission) => return Ok(permission),
             Err(obstacle) => obstacle,
         };
@@ -83,30 +124,41 @@ pub async fn wait(limit: Duration, show_step: &dyn Fn(&str)) -> Result<Permissio
             show_step(&format!("waiting for the turn of this machine, because {reason}"));
             last_told = reason;
         }
+        if let Some(waiting) = waiting {
+            // Without a majority this fails, and the next round tries again.
+            let _ = waiting.session(Instant::now() + MAJORITY_TIMEOUT).await;
+        }
         sleep(RETRY_INTERVAL).await;
+        if has_lost_reader() {
+            return Err(Obstacle::Cancelled);
+        }
     }
 }
 
-async fn try_once() -> Result<Permission, Obstacle> {
+async fn try_once(awaited: Awaited) -> Result<Permission, Obstacle> {
     let Some(node) = running_node()? else { return Ok(Permission::Exempt(Exemption::NoNode)) };
     let remote = cluster()?;
     let roster = remote.roster().await?;
     if let Some(exemption) = rule::exemption(&roster, node) {
+        let reports = remote.reports(&roster).await;
         // With one or two voters, every majority needs this node. So the node may stop only if it could start again.
         if matches!(exemption, Exemption::AlwaysNeeded(_)) {
-            rule::check_can_start(&remote.reports(&roster).await, node)?;
+            rule::check_can_start(&reports, node)?;
+        }
+        if awaited == Awaited::Services {
+            services::check(&services::faults(&remote, &reports).await, &roster, node)?;
         }
         return Ok(Permission::Exempt(exemption));
     }
 
-    // This first check grants nothing. It keeps a machine that must wait anyway from writing to the log, and from
-    // leaving a notice behind if the user presses Ctrl-C.
-    check(node, None).await?;
+    // This first check grants nothing. It keeps a machine that must wait anyway from writing to the log at each try,
+    // and from holding back the others if the user presses Ctrl-C.
+    check(node, awaited, None).await?;
 
     let notice = remote.proxy(&Notice::Turn(node).purpose());
     let opened = notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await;
     let session = opened.map_err(|why| ExitError::call("open", "a session", &why))?;
-    match check(node, Some(session)).await {
+    match check(node, awaited, Some(session)).await {
         Ok(()) => Ok(Permission::Turn { node, notice }),
         Err(obstacle) => {
             notice.close().await;
@@ -116,18 +168,23 @@ async fn try_once() -> Result<Permission, Obstacle> {
 }
 
 /// Steps 2 and 3 of a try. `own_notice` is the session of this machine's notice, once that is open.
-async fn check(node: NodeId, own_notice: Option<SessionId>) -> Result<(), Obstacle> {
+async fn check(node: NodeId, awaited: Awaited, own_notice: Option<SessionId>) -> Result<(), Obstacle> {
     let remote = cluster()?;
     // Read the notices before asking the nodes. In the other order, a node could answer that it is ready, stop, and
     // have its notice closed before the notices are read.
     let notices = open_notices(&remote).await?;
     let roster = remote.roster().await?;
     rule::check_notices(&notices, &roster, own_notice)?;
-    rule::check_majority(&remote.reports(&roster).await, &roster, node)
+    let reports = remote.reports(&roster).await;
+    rule::check_majority(&reports, &roster, node)?;
+    match awaited {
+        Awaited::Nodes => Ok(()),
+        Awaited::Services => services::check(&services::faults(&remote, &reports).await, &roster, node),
+    }
 }
 
 /// The open notices, the oldest first.
-async fn open_notices(remote: &Remote) -> ExitResult<Vec<(SessionId, Notice)>> {
+pub async fn open_notices(remote: &Remote) -> ExitResult<Vec<(SessionId, Notice)>> {
     let tree = remote.tree().await?;
     let sessions = all_sessions(&tree).await.map_err(|why| ExitError::call("list", "the sessions", &why))?;
     Ok(sessions.iter().filter_map(|entry| Some((entry.session, Notice::parse(&entry.label)?))).collect())

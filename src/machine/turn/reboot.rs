@@ -8,7 +8,7 @@
 //! process keeps the turn until `systemd::shutdown`, which runs when the shutdown begins, has opened its own notice.
 //! From then on, that notice keeps the other machines waiting until the node is down.
 
-use super::{cluster, open_notices};
+use super::{Awaited, cluster, open_notices};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::{manager, mounts};
 use crate::machine::process::interruption::Interruption;
@@ -36,7 +36,7 @@ pub async fn run(limit: Duration, show_step: &dyn Fn(&str), show_ordered: impl F
     }
     // The shutdown ends the programs that use a mount. A working directory in a mount would count as such a use.
     std::env::set_current_dir("/").context(|| "cannot leave the working directory".into())?;
-    let permission = super::wait(limit, show_step).await.map_err(|obstacle| {
+    let permission = super::wait(Awaited::Services, limit, show_step).await.map_err(|obstacle| {
         let why = format!("this machine has not got its turn, because {obstacle}. Nothing was changed");
         let advice = obstacle.advice("To reboot anyway, run `systemctl reboot`");
         ExitError::new(Exit::Unavailable, format!("{why}. {advice}"))

@@ -8,7 +8,7 @@
 //! This code runs in the newly installed program, and needs no new feature of the nodes. So the turns also work while
 //! all nodes run an earlier release.
 
-use super::{Exemption, Permission, cluster};
+use super::{Awaited, Exemption, Permission, cluster};
 use crate::machine::console::warn;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::host::manager::{self, NODE_UNIT};
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits up to `limit` for the turn, and restarts the node if it runs.
 pub async fn run(limit: Duration, show_step: &dyn Fn(&str)) -> ExitResult {
-    let permission = super::wait(limit, show_step).await.map_err(|obstacle| {
+    let permission = super::wait(Awaited::Nodes, limit, show_step).await.map_err(|obstacle| {
         let why = format!("the node keeps running the previous program, because {obstacle}");
         let later = format!("Later, {TO_RESTART_IN_TURN}");
         ExitError::new(Exit::Unavailable, format!("{why}. {}", obstacle.advice(&later)))

@@ -35,6 +35,10 @@ pub enum Obstacle {
     ShuttingDown(String),
     /// No majority is ready without this machine's node. `faults` is from [`Readiness::faults`].
     Needed { node: NodeId, faults: String },
+    /// Another machine lacks its mount or a service, as this text says.
+    NotWorking(String),
+    /// Nobody reads the output of the command any more, so its user has probably cancelled it.
+    Cancelled,
     /// This machine's node lacks a file that its next start needs. The file can be repaired only while the node runs.
     MayNotStart(NodeId),
     /// This machine's node runs, but its data directory, at this path, has no usable `identity.toml`.
@@ -109,7 +113,7 @@ pub fn check_can_start(reports: &[NodeReport], node: NodeId) -> Result<(), Obsta
 }
 
 /// `node 3 (keel3)`
-fn name(roster: &Roster, node: NodeId) -> String {
+pub fn name(roster: &Roster, node: NodeId) -> String {
     let address = roster.nodes.get(&node).and_then(|entry| entry.member.address.parse::<NodeAddress>().ok());
     match address {
         Some(address) => format!("node {node} ({})", address.short()),
@@ -140,6 +144,8 @@ impl fmt::Display for Obstacle {
             Obstacle::Taken(name) => write!(out, "the machine of {name} has the turn"),
             Obstacle::ShuttingDown(name) => write!(out, "the machine of {name} is shutting down"),
             Obstacle::Needed { node, faults } => write!(out, "the majority needs node {node}{faults}"),
+            Obstacle::NotWorking(what) => write!(out, "{what}"),
+            Obstacle::Cancelled => write!(out, "the output of this command has lost its reader"),
             Obstacle::MayNotStart(node) => write!(out, "node {node} lacks files, and may not start again"),
             Obstacle::NoIdentity(data) => {
                 write!(out, "the node runs, but {} has no usable identity.toml for its next start", data.display())
@@ -150,13 +156,13 @@ impl fmt::Display for Obstacle {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::monitor::health::tests::{down, report};
     use crate::raft::{Member, RosterEntry};
 
     /// The leader's roster of these voters, and of the learner 9.
-    fn roster(voters: NodeId) -> Roster {
+    pub fn roster(voters: NodeId) -> Roster {
         let entry = |node| {
             let member = Member::at(format!("keel{node}:7700"));
             RosterEntry { member, voter: node != 9, incarnation: None, holds: 0, lag: None, answers: Some(true) }

@@ -105,6 +105,16 @@ impl Client {
         self.ask_member(node, address, ListOpenFiles {}, deadline).await
     }
 
+    /// The systemd units on the machine of this node that start after its mounts, and do not run. A node of an earlier
+    /// release names none. `None`: the node does not answer, or cannot tell.
+    pub async fn units_down_at(&self, address: SocketAddr, deadline: Instant) -> Option<Vec<String>> {
+        match self.try_at(&Route::Remote(address), GetUnitsDown {}, &Bytes::new(), deadline).await {
+            Ok((units, _)) => Some(units),
+            Err(TryError::Unsupported) => Some(Vec::new()),
+            Err(_) => None,
+        }
+    }
+
     /// Run a query on the state of one member, however old that state is.
     async fn query_member<T: Within<Answer>>(
         &self,

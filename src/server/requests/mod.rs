@@ -15,18 +15,20 @@
 //!   Other clients have the session 0, which here and elsewhere means "no session".
 //!
 //! This file has the decoding and the `match`. `parts` defines the [`Server`], and `waiting` limits how long a request
-//! waits. The handlers are in `commands`, `reads`, `watches`, `sessions` and `admin`.
+//! waits. The handlers are in `commands`, `reads`, `watches`, `sessions`, `admin` and `units`.
 
 mod admin;
 mod commands;
 mod parts;
 mod reads;
 mod sessions;
+mod units;
 mod waiting;
 mod watches;
 
 pub(crate) use parts::respond;
 pub use parts::{Server, Traffic};
+pub use units::report_units_down;
 pub(crate) use waiting::{UNKNOWN_DEPENDENCIES, no_blockers};
 
 use admin::wall_time_ns;
@@ -129,6 +131,7 @@ impl Server {
             Request::GetUsersOfDeleted(get) => self.users_of_deleted(get).await,
             Request::GetStatus(_) => respond::<GetStatus>(Ok(Box::new((self.inner.status)()))),
             Request::GetMetrics(_) => self.metrics(),
+            Request::GetUnitsDown(_) => respond::<GetUnitsDown>(units::units_down().await),
             Request::GetActivity(_) => respond::<GetActivity>(Ok(replica.activity())),
             Request::GetClock(_) => respond::<GetClock>(Ok(wall_time_ns())),
             Request::GetFormat(_) => respond::<GetFormat>(Ok(fs::FORMAT)),

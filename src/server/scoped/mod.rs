@@ -169,6 +169,7 @@ impl ScopedClient<'_> {
             | Request::GetActivity(_)
             | Request::GetUsersOfDeleted(_)
             | Request::ListOpenFiles(_)
+            | Request::GetUnitsDown(_)
             | Request::StartScrub(_)
             | Request::TestAddress(_)
             | Request::Propose(_)

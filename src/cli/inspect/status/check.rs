@@ -15,7 +15,7 @@ use crate::cli::args::{RemoteArgs, StatusArgs};
 use crate::cli::find;
 use crate::cli::output::{Output, duration};
 use crate::machine::cluster::status::overview_with_mounts;
-use crate::machine::console::warn;
+use crate::machine::console::{has_lost_reader, warn};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::process::within;
 use crate::monitor::health::{ClusterHealth, Member, Overview, Problem};
@@ -180,6 +180,13 @@ pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitRes
             Err(why) if why.exit == Exit::Usage => return Err(why),
             found => found.unwrap_or_else(Verdict::without_answer),
         };
+        // Otherwise a cancelled `ssh HOST 'keelfs status --wait && reboot'` would go on later.
+        if has_lost_reader() {
+            return Err(ExitError::new(
+                Exit::Unavailable,
+                "the wait has ended, because its output has lost its reader",
+            ));
+        }
         if verdict.are_all_ready && were_all_ready {
             return verdict.print(output);
         }

@@ -7,6 +7,7 @@
 mod check;
 mod message;
 mod news;
+mod turns;
 
 use crate::cli::args::{RemoteArgs, StatusArgs};
 use crate::cli::find;
@@ -115,6 +116,7 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
     }
 
     show_awaited_delegations(&remote, output).await?;
+    turns::show(&remote, &reports, output).await?;
     for report in &reports {
         // A node that is catching up tells how far it has come.
         if let Some(progress) = report.progress() {

@@ -1,0 +1,25 @@
+//! The lines of `keelfs status` about [turns](turn): a reboot that waits should surprise nobody.
+
+use crate::cli::output::Output;
+use crate::machine::error::ExitResult;
+use crate::machine::remote::Remote;
+use crate::machine::turn;
+use crate::monitor::health::NodeReport;
+use crate::monitor::notice::Notice;
+
+/// Prints which machine has the turn, and which machines wait for theirs.
+pub async fn show(remote: &Remote, reports: &[NodeReport], output: Output) -> ExitResult {
+    // This output is only a hint, so `keelfs status` does not fail if the notices cannot be fetched.
+    let notices = turn::open_notices(remote).await.unwrap_or_default();
+    let notices: Vec<Notice> = notices.into_iter().map(|(_, notice)| notice).collect();
+    // The younger notices that ask for the turn will give up.
+    let oldest_turn = notices.iter().find(|notice| matches!(notice, Notice::Turn(_)));
+    for report in reports {
+        if oldest_turn == Some(&Notice::Turn(report.id)) {
+            output.print_text(&format!("the machine of {} has the turn", report.label()))?;
+        } else if notices.contains(&Notice::Waiting(report.id)) {
+            output.print_text(&format!("the machine of {} waits for its turn", report.label()))?;
+        }
+    }
+    Ok(())
+}
