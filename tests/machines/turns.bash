@@ -285,6 +285,7 @@ wait_beside_dead_node() {
     expect_said keel2 'node 3 .*Nothing was changed'
     interrupt keel2 'keelfs reboot'
     interrupt keel2 'keelfs remount'
+    interrupt_without_terminal keel2 'keelfs reboot'
     interrupt keel2 "$install_command"
     expect_said keel2 'interrupted; run dpkg --configure --pending'
 
@@ -324,6 +325,16 @@ interrupt() {
         printf '\003'
     } | command ssh -F ssh-settings -tt "$1" "$2" >>"$1/said" 2>&1 || true
     sed "s/^/$(date +%T) $1: /" "$1/said" >>commands
+    await "the command on $1 has ended" is_idle "$1"
+}
+
+# interrupt_without_terminal MACHINE COMMAND: ends ssh, which sends the command no signal.
+interrupt_without_terminal() {
+    begin_on "$@"
+    await "the command on $1 waits" has_said "$1" 'waiting for the turn.*node 3 '
+    await "status shows the wait" prints "\\($1\\) waits for its turn" web keelfs status
+    kill "${logins[$1]}"
+    wait "${logins[$1]}" || true
     await "the command on $1 has ended" is_idle "$1"
 }
 
@@ -377,6 +388,23 @@ wait_for_plain_reboot() {
     expect_said keel3 'node 1 \(keel1\) is shutting down'
     await_calm
     check_majority
+}
+
+# After its reboot, keel3 has a service whose start lasts until /run/may-start exists. keel1 must wait for that service.
+wait_for_slow_service() {
+    cp "$here/units/slow.service" /run/keel3/disk/etc/systemd/system
+    on keel3 systemctl --quiet enable slow
+    begin_on keel3 'keelfs reboot'
+    await "keel3 has the turn" has_said keel3 '^ordering the reboot'
+    begin_on keel1 'keelfs reboot'
+    boot_again keel3
+    await "keel1 waits" has_said keel1 'node 3 .* does not run slow.service'
+    on keel3 touch /run/may-start
+    boot_again keel1
+    on keel3 systemctl --quiet disable --now slow
+    await_calm
+    check_majority
+    await "cron suspects no node" is_no_node_suspected
 }
 
 # An administrator forbids restarts by the scripts of packages.
@@ -438,10 +466,22 @@ list_contents() {
 }
 
 go_back() {
-    local machine
+    local machine line
     dpkg-deb --extract "$EARLIER_PACKAGE" earlier
-    ln -sf "$EARLIER_PACKAGE" earlier.deb
-    follow_page upgrades 'Going back' bash 2 2>>installation
+    line=$(manual_example upgrades 'Going back' bash 2)
+    for machine in "${machines[@]}"; do
+        cp "$EARLIER_PACKAGE" "/run/$machine/disk/root/earlier.deb"
+    done
+    if earlier/usr/bin/keelfs reboot --help >/dev/null 2>&1; then
+        at_once "$line" "${machines[@]}"
+        at_once 'keelfs remount' "${machines[@]}"
+    else
+        # The earlier release takes no turns, and may lack `status --wait`.
+        for machine in "${machines[@]}"; do
+            await "the replicas agree" ssh keel1 keelfs check
+            at_once "$line && keelfs remount" "$machine"
+        done
+    fi
     await_calm
     for machine in "${cluster_nodes[@]}"; do
         on "$machine" cat "/proc/$(on "$machine" systemctl show --value --property MainPID keelfs)/exe" |

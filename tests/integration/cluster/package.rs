@@ -1,10 +1,12 @@
 //! The Debian package, installed with the real `dpkg` on a simulated machine, and what its service tells systemd.
 
-use crate::cluster::manual::machines::Machines;
+use crate::cluster::manual::machines::{ADMIN, Machines};
 use crate::cluster::manual::{examples, page};
+use crate::cluster::shell::{FUNCTIONS, variable};
 use crate::common::{ManualNode, PATIENCE, free_ports, is_mounted, keelfs, lacks, machine, process};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -32,6 +34,33 @@ fn the_package_is_installed_upgraded_and_purged() {
     run(include_str!("package/fstab.sh"));
     let purged = run(include_str!("package/purge.sh"));
     assert!(purged.stderr.contains("/var/lib/keelfs is kept"), "{}", purged.stderr);
+}
+
+#[test]
+fn a_turn_waits_for_mounts_and_services_and_ends_with_its_reader() {
+    run_beside_three_nodes(include_str!("package/turns.sh"));
+}
+
+#[test]
+fn the_way_back_works_with_nodes_down_and_refuses_an_older_format() {
+    let examples = examples(&page("docs/upgrades.md"), "bash");
+    let line = examples.iter().find(|example| example.text.contains("earlier.deb")).expect("the way back");
+    run_beside_three_nodes(&(variable("LINE", &line.text) + include_str!("package/way-back.sh")));
+}
+
+/// Runs a script on the administrator's machine. The others have `package/systemctl.sh`.
+fn run_beside_three_nodes(script: &str) {
+    let Some(machines) = Machines::start(3) else { return };
+    machines.set_up(3);
+    for machine in 1..=3 {
+        let programs = machines.files(machine).join("bin");
+        let systemctl = programs.join("systemctl");
+        fs::rename(&systemctl, programs.join("systemctl-of-all")).expect("the mock");
+        fs::write(&systemctl, include_str!("package/systemctl.sh")).expect("a script");
+        fs::set_permissions(systemctl, PermissionsExt::from_mode(0o755)).expect("the right to run it");
+    }
+    fs::write(machines.files(ADMIN).join("srv/script"), [FUNCTIONS, script].concat()).expect("a script");
+    machines.run(ADMIN, "bash /srv/script").expect_success();
 }
 
 #[test]

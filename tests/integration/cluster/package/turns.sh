@@ -1,0 +1,82 @@
+# shellcheck shell=bash
+# docs/machines.md, "Turns".
+
+# unit MACHINE NAME PROPERTY…: an enabled unit. Of two equal properties, the later one counts.
+unit() {
+    mkdir -p "$1/srv/units"
+    printf '%s\n' "Id=$2" LoadState=loaded UnitFileState=enabled "${@:3}" >"$1/srv/units/$2"
+}
+
+# waits_for TEXT: keel1 does not reboot, for this reason.
+waits_for() {
+    soon refused "$1" ssh keel1 keelfs reboot --timeout 0
+    [ ! -e keel1/srv/ordered ]
+}
+
+gets_turn() {
+    refused 'ordering the reboot' ssh keel1 keelfs reboot --timeout 4m
+    rm keel1/srv/ordered
+}
+
+shows() {
+    says "$1" ssh keel2 keelfs status
+}
+
+# A missing mount delays a reboot and a remount, but neither an upgrade nor the remount that mends it.
+ssh keel3 keelfs umount /srv/shared
+soon says 'it was unmounted' ssh keel2 keelfs status
+waits_for 'node 3 (keel3) lacks its mount'
+refused 'node 3 (keel3) lacks its mount' ssh keel1 keelfs remount --timeout 2s
+former=$(cat keel1/lib/keelfs.pid)
+ssh keel1 dpkg -i "$PWD/keelfs.deb"
+[ "$(cat keel1/lib/keelfs.pid)" != "$former" ]
+
+# Waits end with their readers.
+mkfifo output
+cat output >/dev/null &
+reader=$!
+ssh keel1 keelfs reboot >output 2>reboot.log &
+rebooting=$!
+ssh keel1 keelfs status --wait >/dev/null 2>output &
+waiting=$!
+soon shows 'the machine of node 1 (keel1) waits for its turn'
+kill $reader
+exits_with 5 wait $rebooting
+grep -F 'has lost its reader' reboot.log
+exits_with 5 wait $waiting
+shows 'may fail'
+no_match turn said
+
+ssh keel2 keelfs umount /srv/shared
+says remounted ssh keel3 keelfs remount
+says remounted ssh keel2 keelfs remount
+
+# The service starts after an engine, which starts after the mount.
+for machine in keel1 keel3; do
+    unit $machine keelfs.service ActiveState=active 'Before=engine.service backup.service multi-user.target'
+    unit $machine engine.service ActiveState=active Before=app.service
+    # The last order for each unit was to start it.
+    printf '#!/bin/sh\necho %s\n' "'{\"JOB_TYPE\": \"start\"}'" | install /dev/stdin $machine/bin/journalctl
+done
+for state in 'ActiveState=inactive Job=7' ActiveState=activating ActiveState=failed; do
+    # shellcheck disable=SC2086 # a list of properties
+    unit keel3 app.service $state
+    waits_for 'node 3 (keel3) does not run app.service'
+done
+unit keel1 app.service ActiveState=failed
+gets_turn
+
+# No reason to wait: a service that its owner has stopped, a job, and a service that does not start after the mount.
+unit keel1 app.service ActiveState=active
+unit keel3 app.service ActiveState=inactive
+unit keel3 backup.service ActiveState=activating Type=oneshot Restart=on-failure
+unit keel3 multi-user.target ActiveState=active Before=other.service
+unit keel3 other.service ActiveState=failed
+touch keel1/srv/delay
+gets_turn &
+rebooting=$!
+soon test -e keel1/srv/ordered
+ssh keel2 keelfs status >status.out
+rm keel1/srv/delay
+wait $rebooting
+grep -F 'the machine of node 1 (keel1) has the turn' status.out
