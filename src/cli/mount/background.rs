@@ -11,6 +11,7 @@ use crate::fuse::Retry;
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::mount::parent::MountProgress;
+use crate::machine::process::children::withhold_descriptors;
 use crate::machine::process::system_log::Log;
 use serde_json::json;
 use std::ffi::OsString;
@@ -28,6 +29,7 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Exi
     // If the environment names a certificate directory, `argv` has passed it on as `--tls`, with an absolute path. The
     // variable itself may have a relative path, which would be wrong in the child's working directory.
     command.env_remove(KEYS_VARIABLE).stdin(Stdio::null()).stdout(Stdio::piped());
+    withhold_descriptors();
     let mut child = log.attach(&mut command)?.spawn().context(what)?;
 
     let lines = BufReader::new(child.stdout.take().ok_or_else(|| ExitError::failed(what()))?).lines();

@@ -28,6 +28,7 @@ impl Detached<'_> {
             let file = append(log).context(|| format!("cannot write {}", log.display()))?;
             command.stdout(file.try_clone().context(what)?).stderr(file);
         }
+        withhold_descriptors();
         command
             .args(&self.argv)
             // The child's arguments say whether it uses a certificate, and which. The environment must not add one.
@@ -37,6 +38,14 @@ impl Detached<'_> {
             .spawn()
             .context(what)
     }
+}
+
+/// From now on, children inherit only standard input, output and error. Call this before starting a daemon, which would
+/// otherwise keep the caller's descriptors for ever: the lock of flock(1), or a pipe whose reader waits for its end.
+pub fn withhold_descriptors() {
+    // A sandbox may lack this call. A daemon that keeps descriptors is then better than none.
+    // SAFETY: this closes no descriptor, but only sets the flag close-on-exec.
+    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
 }
 
 fn append(log: &Path) -> std::io::Result<File> {

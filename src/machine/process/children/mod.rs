@@ -10,5 +10,5 @@ mod detached;
 mod service;
 
 pub use daemon::{Daemon, end, reload_all};
-pub use detached::{Detached, detach_from_terminal, last_lines};
+pub use detached::{Detached, detach_from_terminal, last_lines, withhold_descriptors};
 pub use service::Service;

@@ -20,6 +20,11 @@ fn a_dead_node_is_restarted_and_not_replaced() {
 }
 
 #[test]
+fn no_daemon_keeps_the_descriptors_of_its_caller() {
+    story(&Cluster::start(1, [1]), include_str!("starting/descriptors.sh"));
+}
+
+#[test]
 fn a_node_stops_without_pidfds() {
     story(&Cluster::start(1, []), include_str!("starting/no-pidfd.sh"));
 }
