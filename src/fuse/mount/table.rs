@@ -34,6 +34,8 @@ pub struct MountInfo {
     /// other namespaces can reach it.
     pub is_linked: bool,
     pub fs_type: String,
+    /// What is mounted, such as `keel1,keel2:/` for a line of fstab.
+    pub source: String,
     /// The options of the file system, separated by commas: `rw,user_id=0,allow_other`.
     fs_options: String,
 }
@@ -84,6 +86,7 @@ impl MountInfo {
             flags: text(flags).into(),
             is_linked: tags.iter().any(|tag| tag.starts_with(b"shared:") || tag.starts_with(b"master:")),
             fs_type: text(after_dash.first()?).into(),
+            source: text(after_dash.get(1)?).into(),
             fs_options: text(after_dash.last()?).into(),
         })
     }

@@ -1,4 +1,5 @@
-//! Asks a mount whether it works. The request is made in a separate thread, because the mount may never reply.
+//! Asks a mount whether it works. The request is made in a separate thread or process, because the mount may never
+//! reply.
 
 use crate::fuse::table::{MountEntry, mounted_at};
 use crate::machine::host::mount_table::Device;
@@ -6,11 +7,15 @@ use crate::machine::process::within;
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
 use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::collections::BTreeSet;
+use std::ffi::CString;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The requests that are still waiting, by path and device. While a request waits, no second request is made for that
 /// path and device, and the mount counts as silent. Otherwise, during an outage, each call of [`health_on`] would leave
@@ -52,26 +57,62 @@ pub fn health_on(path: &Path, device: Option<Device>) -> Health {
     if !is_only_request {
         return Health::Silent;
     }
-    let links = within(RESPONSE_TIMEOUT, move || {
+    let result = within(RESPONSE_TIMEOUT, move || {
         let (path, _) = &request;
-        let links = count_links(path, device);
+        let result = request_attributes(path, device);
         UNANSWERED.lock().remove(&request);
-        links
+        result
     });
-    match links {
-        Some(Ok(1..)) => Health::Responds,
-        // A path can still lead to a deleted file, for example if the file is the source of a bind mount. The file then
-        // has no links. Once the cluster has deleted the file's inode too, the mount replies ESTALE.
-        Some(Ok(0) | Err(Errno::STALE)) => Health::Deleted,
-        Some(Err(Errno::NOTCONN)) => Health::Dead,
-        Some(Err(Errno::IO)) => Health::Failed,
-        Some(Err(Errno::TIMEDOUT)) | None => Health::Silent,
-        Some(Err(_)) => Health::Unreachable,
+    result.map_or(Health::Silent, health_of)
+}
+
+/// Like [`health_on`], for a subcommand that must end in time. Once the process of a mount has read a request, not even
+/// SIGKILL ends the wait for the reply. A waiting thread would keep this process from exiting, so that cron would never
+/// send its output. So a child makes the request, and stays behind if the mount hangs.
+pub fn health_by_child(path: &Path, device: Option<Device>) -> Health {
+    let Ok(name) = CString::new(path.as_os_str().as_bytes()) else { return Health::Unreachable };
+    // SAFETY: the child only makes system calls. It allocates nothing, takes no lock, and never returns.
+    match unsafe { libc::fork() } {
+        0 => unsafe {
+            // The reader of this process's output waits until the child has closed that pipe too.
+            libc::syscall(libc::SYS_close_range, 0, u32::MAX, 0);
+            let result = request_attributes(name.as_c_str(), device);
+            libc::_exit(result.err().map_or(0, Errno::raw_os_error))
+        },
+        pid @ 1.. if let Some(child) = Pid::from_raw(pid) => health_of(result_of(child)),
+        _ => health_on(path, device),
     }
 }
 
-/// Asks the mount for the number of hard links of the file. Fails with EXDEV if the file is not on `device`.
-fn count_links(path: &Path, device: Option<Device>) -> Result<u32, Errno> {
+/// Waits for a child whose exit code is an error number.
+fn result_of(child: Pid) -> Result<(), Errno> {
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
+    loop {
+        if let Some((_, status)) = waitpid(Some(child), WaitOptions::NOHANG)? {
+            let code = status.exit_status().ok_or(Errno::INTR)?;
+            return if code == 0 { Ok(()) } else { Err(Errno::from_raw_os_error(code)) };
+        }
+        if Instant::now() >= deadline {
+            let _ = kill_process(child, Signal::KILL);
+            return Err(Errno::TIMEDOUT);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn health_of(result: Result<(), Errno>) -> Health {
+    match result {
+        Ok(()) => Health::Responds,
+        Err(Errno::STALE) => Health::Deleted,
+        Err(Errno::NOTCONN) => Health::Dead,
+        Err(Errno::IO) => Health::Failed,
+        Err(Errno::TIMEDOUT) => Health::Silent,
+        Err(_) => Health::Unreachable,
+    }
+}
+
+/// Fails with EXDEV if the file is not on `device`, and with ESTALE if it is deleted.
+fn request_attributes(path: impl rustix::path::Arg, device: Option<Device>) -> Result<(), Errno> {
     // Both calls below use one handle, so that they reach the same file system even if something is mounted meanwhile.
     let handle = open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let stat = |how, fields| statx(&handle, "", AtFlags::EMPTY_PATH | how, fields);
@@ -82,5 +123,8 @@ fn count_links(path: &Path, device: Option<Device>) -> Result<u32, Errno> {
         return Err(Errno::XDEV);
     }
     // Force a request: for some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
-    Ok(stat(AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS)?.stx_nlink)
+    let links = stat(AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS)?.stx_nlink;
+    // A path can still lead to a deleted file, for example if the file is the source of a bind mount. The file then has
+    // no links. Once the cluster has deleted the file's inode too, the mount replies ESTALE.
+    if links == 0 { Err(Errno::STALE) } else { Ok(()) }
 }

@@ -215,7 +215,7 @@ fn check_mount(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) ->
 
     // Several processes may serve this path: after a lazy unmount, a former mount runs as long as programs use it.
     let processes: Vec<_> = servers.iter().filter(|server| server.mount_point().as_deref() == Some(path)).collect();
-    match probe::health(path) {
+    match probe::health_by_child(path, None) {
         Health::Responds => match difference(&processes, path, wanted) {
             Some(difference) => CHECK.bad(format!("{shown} {difference}"), remount),
             // The current mount is as wanted. So a process of another release must serve a former mount.

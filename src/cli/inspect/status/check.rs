@@ -10,6 +10,7 @@
 //! the checks that have seen each change.
 
 use super::message::{self, ProblemText};
+use super::mounts;
 use super::news::CheckHistory;
 use crate::cli::args::{RemoteArgs, StatusArgs};
 use crate::cli::find;
@@ -26,6 +27,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a check looks at.
+#[derive(Clone, Copy)]
+enum Scope {
+    Nodes,
+    NodesAndLocalMounts,
+}
 
 /// The result of one check of the cluster.
 #[derive(Serialize)]
@@ -44,7 +52,7 @@ struct Verdict {
 impl Verdict {
     /// Checks the cluster. This takes at most nine tenths of the timeout, so that the caller still has time for the
     /// file of `--news`.
-    async fn of(args: &RemoteArgs) -> ExitResult<Verdict> {
+    async fn of(args: &RemoteArgs, scope: Scope) -> ExitResult<Verdict> {
         // The requests get only eight tenths of the timeout, so that they fail first: their errors say more than `late`
         // below does.
         let shortened = RemoteArgs { timeout: args.timeout / 10 * 8, ..args.clone() };
@@ -52,18 +60,23 @@ impl Verdict {
             // Finding the cluster looks up names and reads files, and both can hang. So it gets its own thread.
             let joined = spawn_blocking(move || find::cluster(&shortened)).await;
             let remote = joined.context(|| "cannot find the cluster".into())??;
-            overview_with_mounts(&remote).await
+            match scope {
+                Scope::Nodes => Ok(overview_with_mounts(&remote).await?.0),
+                Scope::NodesAndLocalMounts => mounts::overview_with_local_mounts(args, &remote).await,
+            }
         };
         let late = ExitError::failed(format!("the nodes have not answered within {}", duration(args.timeout)));
-        let (overview, _has_majority) = timeout(args.timeout / 10 * 9, ask_cluster).await.unwrap_or(Err(late))?;
+        let overview = timeout(args.timeout / 10 * 9, ask_cluster).await.unwrap_or(Err(late))?;
 
         // `unready` marks a voter on which the majority cannot rely.
         let is_ready = |Member { unready, report, .. }: &Member| !unready && report.mount_failure.is_none();
         // Some faults show only in a node's metrics. So a node that has not sent them is not known to be ready.
         let has_all_metrics = overview.problems.iter().all(|problem| problem.name != "no-metrics");
+        // Without a link between two nodes, the majority may depend on a third.
+        let has_all_links = overview.problems.iter().all(|problem| problem.name != "link-down");
         let is_available = overview.state != ClusterHealth::Unavailable;
         Ok(Verdict {
-            are_all_ready: has_all_metrics && is_available && overview.nodes.iter().all(is_ready),
+            are_all_ready: has_all_metrics && has_all_links && is_available && overview.nodes.iter().all(is_ready),
             texts: overview.problems.iter().map(|problem| text_of(&overview, problem)).collect(),
             state: overview.state,
             summary: overview.summary,
@@ -117,7 +130,7 @@ pub async fn check(args: StatusArgs, output: Output) -> ExitResult {
 /// prints nothing, and returns the state of the last printed verdict. So the exit code changes only with a message.
 async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Output) -> ExitResult<ClusterHealth> {
     let begun = Instant::now();
-    let verdict = Verdict::of(&remote).await.unwrap_or_else(Verdict::without_answer);
+    let verdict = Verdict::of(&remote, Scope::NodesAndLocalMounts).await.unwrap_or_else(Verdict::without_answer);
     let Some(file) = news else {
         verdict.print(output)?;
         return Ok(verdict.state);
@@ -175,7 +188,7 @@ pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitRes
     let mut were_all_ready = false;
     let mut has_told_why = false;
     loop {
-        let verdict = match Verdict::of(args).await {
+        let verdict = match Verdict::of(args, Scope::Nodes).await {
             // Waiting does not mend a usage error, as when no cluster is named. After any other error, try again.
             Err(why) if why.exit == Exit::Usage => return Err(why),
             found => found.unwrap_or_else(Verdict::without_answer),

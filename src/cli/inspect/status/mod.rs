@@ -6,6 +6,7 @@
 
 mod check;
 mod message;
+mod mounts;
 mod news;
 mod turns;
 

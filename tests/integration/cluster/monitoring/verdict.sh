@@ -1,5 +1,5 @@
 # The exit codes of `status --check`, and the lines for cron with a mock of curl.
-# needs: root mounts python3
+# needs: root mounts namespaces pgrep python3
 
 cat >bin/curl <<END
 #!/bin/sh
@@ -51,10 +51,37 @@ is 1 grep -c 'node 3: ' push
 
 keelfs cluster restart 3
 keelfs status --wait
+touch offline
 pass_minutes 6
-is 1 grep -c healthy mail
+is 1 grep -c ^healthy mail
+rm offline
+pass_minutes 3
+no_match . mail
 is 1 grep -c healthy push
 test -s ping
+
+# --- a mount that no node watches
+mounted client "$NODE1"
+server=$(pgrep -f "^[^ ]*keelfs[^ ]* mount .* $PWD/client ")
+is healthy verdict
+kill -STOP "$server"
+keelfs status --check >said || true
+kill -CONT "$server"
+has_said "needs attention; on $HOSTNAME, the mount at $PWD/client is down: it does not respond"
+kill -KILL "$server"
+soon refused 'is down: its process has ended' keelfs status --check
+keelfs status --wait
+unmounted client
+
+echo "$NODE2:/ $PWD/client keelfs defaults 0 0" >fstab
+echo "$NODE5:/ $PWD/of-another-cluster keelfs defaults 0 0" >>fstab
+refused 'client is down: nothing is mounted there' unshare --mount sh -ec 'mount --bind fstab /etc/fstab; keelfs status --check'
+no_match of-another-cluster said
+
+# --- a mount that has read the request, and never replies
+mkdir deaf
+is 'it does not respond' unshare --mount python3 "$SOURCES/monitoring/deaf_mount.py" "$NODE1:/" deaf \
+    sh -c 'keelfs status --check | grep -o "it does not respond"'
 
 # --- all commands have the same list, and only unready nodes delay a reboot
 keelfs mkdir /small
