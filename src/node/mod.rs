@@ -68,6 +68,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::StorageWatch;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -194,11 +195,8 @@ impl Claim {
         fatal.watch_log(&log);
         // A log whose entries were all purged does not count as empty.
         let is_log_empty = log.state().last.is_none() && log.state().last_purged.is_none();
-        let check_storage = {
-            let directory = directory.clone();
-            let log = log.clone();
-            move || storage::check(&directory, &log)
-        };
+        let storage = Arc::new(StorageWatch::new(directory.clone(), log.clone()));
+        let checked_storage = storage.clone();
 
         let replica =
             Replica::start_tuned(own.clone(), log, directory.members.clone(), options.timing, options.tuning())
@@ -213,7 +211,7 @@ impl Claim {
         });
         let metrics = NodeMetrics::new(status.clone(), replica.clone(), server.requests())
             .with(server.traffic(), options.keys.clone())
-            .with_disk(directory.path.clone(), check_storage)
+            .with_disk(directory.path.clone(), move || checked_storage.check())
             .with_crashes(move || crashes.recent());
         server.report_metrics({
             let metrics = metrics.clone();
@@ -238,6 +236,7 @@ impl Claim {
         node.start_monitor(metrics, http_server, &options);
         let cs733 = cs733.map(|listener| Port { listener, users: options.users_without_certificate() });
         node.start_rewriter(rewriting);
+        node.spawn_essential("the storage watch", &node.stop_front_ends, storage.run(node.stop_front_ends.clone()));
         if let Err(error) = node.bring_up(&mut directory, is_log_empty, cs733).await {
             node.stop().await;
             return Err(error);

@@ -2,22 +2,74 @@
 //!
 //! A running node opens few of its files again. So it does not notice if somebody deletes them, or if the disk runs out
 //! of inodes. It fails only when it creates its next segment, or at its next start. By then the operator may have
-//! stopped another node, and the majority is lost. To warn earlier, the node checks its data directory whenever
-//! somebody asks for its metrics. The check writes nothing.
+//! stopped another node, and the majority is lost. To warn earlier, the node checks its data directory
+//! regularly, and whenever somebody asks for its metrics. The check writes nothing.
 
 use super::identity::DataDirectory;
 use crate::log::Log;
 use crate::log::disk::lacks_inodes;
 use crate::monitor::metrics::StorageFault;
+use crate::raft::pauses::until_next;
 use crate::text::plain;
+use parking_lot::Mutex;
 use rustix::fs::{Access, StatVfs, access, statvfs};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
 
 /// A disk with less free space counts as full. XFS and ZFS make inodes from free blocks, so when they are full, they
 /// also report a lack of inodes. That lack is no fault of its own, and is not reported here.
 const FULL_BYTES: u64 = 64 << 20;
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Finds the first fault of the data directory. May wait for the disk.
-pub(super) fn check(directory: &DataDirectory, log: &Log) -> Result<(), StorageFault> {
+/// Checks the data directory, and logs when a fault begins and ends.
+pub(super) struct StorageWatch {
+    directory: DataDirectory,
+    log: Log,
+    /// The message about the present fault, if there is one.
+    logged: Mutex<Option<String>>,
+}
+
+impl StorageWatch {
+    pub fn new(directory: DataDirectory, log: Log) -> StorageWatch {
+        StorageWatch { directory, log, logged: Mutex::default() }
+    }
+
+    /// Check regularly until `stop`, so that the log tells when a fault began even if nobody has asked.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let checking = async {
+            loop {
+                until_next(CHECK_INTERVAL).await;
+                let watch = self.clone();
+                let _ = spawn_blocking(move || watch.check()).await;
+            }
+        };
+        stop.run_until_cancelled(checking).await;
+    }
+
+    /// Returns the first fault. May wait for the disk.
+    pub fn check(&self) -> Result<(), StorageFault> {
+        let checked = find_fault(&self.directory, &self.log);
+        let message = checked.as_ref().err().map(describe);
+        let previous = std::mem::replace(&mut *self.logged.lock(), message.clone());
+        match message {
+            _ if message == previous => {}
+            Some(message) => tracing::error!("{message}; stop no node, and see `keelfs status`"),
+            None => tracing::warn!("the data directory is complete and usable again"),
+        }
+        checked
+    }
+}
+
+fn describe(fault: &StorageFault) -> String {
+    match fault {
+        StorageFault::Missing(what) => format!("this node may not start again, because {what}"),
+        StorageFault::Unusable(why) => format!("this node may fail at any time, because {why}"),
+    }
+}
+
+fn find_fault(directory: &DataDirectory, log: &Log) -> Result<(), StorageFault> {
     let missing_beside_log = directory.missing_file().map_err(|error| StorageFault::Unusable(error.message))?;
     if let Some(what) = missing_beside_log {
         return Err(StorageFault::Missing(what));
