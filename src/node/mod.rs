@@ -22,6 +22,7 @@
 //! ([`exit::Exit`]). The program that started it decides about a restart.
 
 mod crashes;
+mod dead_session;
 mod diverged;
 pub mod exit;
 pub mod expiry;
@@ -50,6 +51,7 @@ pub use expiry as upkeep;
 pub use identity::{DataDirectory, InitOptions};
 pub use options::NodeOptions;
 
+use crate::fs::SessionId;
 use crate::gateway;
 use crate::log::{DirectoryLock, Log};
 use crate::monitor::metrics::{self, NodeMetrics};
@@ -340,6 +342,12 @@ impl Node {
             let serving = gateway::serve(proxy, port, self.stop_front_ends.clone());
             self.spawn_essential("the cs733 listener", &self.stop_front_ends, serving);
         }
+    }
+
+    /// The mount with this session has died. So the cluster need not give it time to reconnect after an outage.
+    pub(crate) fn end_dead_session(&self, session: SessionId) {
+        let ending = dead_session::end_when_needed(self.server.clone(), self.replica.clone(), session);
+        self.tasks.spawn(self.stop_front_ends.clone().run_until_cancelled_owned(ending));
     }
 
     /// Run a task that the node needs: if it ends before `stop` is cancelled, the node ends too.

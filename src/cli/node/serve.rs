@@ -22,6 +22,8 @@ use uuid::Uuid;
 /// The file in the node's data directory to which the node's mount logs. If the node logs to systemd's journal, the
 /// mount logs there too, and this file is not used.
 const MOUNT_LOG: &str = "mount.log";
+/// The file in the node's data directory in which the node's mount records its session.
+const MOUNT_SESSION: &str = "mount.session";
 
 /// `keelfs init`
 pub fn init(args: InitArgs, output: Output) -> ExitResult {
@@ -100,5 +102,6 @@ fn node_mount(args: &ServeArgs, path: &Path) -> ExitResult<NodeMount> {
         keys: args.tls.as_deref().map(absolute).transpose()?,
         options: args.options.clone(),
         log: if is_journal() { None } else { Some(absolute(&args.data)?.join(MOUNT_LOG)) },
+        session_file: Some(absolute(&args.data)?.join(MOUNT_SESSION)),
     })
 }

@@ -5,12 +5,13 @@
 //! steps. Their callers decide what to do.
 //!
 //! * What should be mounted: [`export`], [`fstab`], [`mounts`]. The mount options for containers: [`containers`].
-//! * What the kernel shows: [`mount_table`], [`mount_users`], [`workloads`].
+//! * What the kernel shows: [`computer`], [`mount_table`], [`mount_users`], [`workloads`].
 //! * Requests to supervisors: [`manager`] and [`units`] for systemd, [`engines`] and [`swarm`] for containers.
 //!
 //! A mount may be dead, or wait for its cluster without a limit. So the facts come from `/proc` and from configuration
 //! files, and not from requests to a mount.
 
+pub mod computer;
 pub mod containers;
 pub mod engines;
 pub mod export;

@@ -8,6 +8,7 @@
 //! is tried again.
 
 use super::guard::hidden_by_mount;
+use super::last_session;
 use super::overlap::is_announced;
 use super::points::{self, Found};
 use crate::fuse::table::{is_automounted, mounted_at};
@@ -94,6 +95,8 @@ pub struct NodeMount {
     pub options: Vec<String>,
     /// `None`: the mount logs where this process does.
     pub log: Option<PathBuf>,
+    /// Where the mount [records its session](last_session), if anywhere.
+    pub session_file: Option<PathBuf>,
 }
 
 impl NodeMount {
@@ -118,7 +121,8 @@ impl NodeMount {
         if !options.is_empty() {
             argv.extend(["-o", &options].map(OsStr::new));
         }
-        Detached { argv, log: self.log.as_deref() }.start()
+        let variable = self.session_file.as_ref().map(|file| (last_session::FILE_VARIABLE, file.as_os_str()));
+        Detached { argv, variable, log: self.log.as_deref() }.start()
     }
 
     /// Create the mount point if necessary, and [close](super::guard) it to programs while nothing is mounted.

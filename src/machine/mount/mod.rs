@@ -10,7 +10,8 @@
 //!   [`parent`], or a node starts it and keeps it running ([`beside_node`]).
 //! * **After a failure**, programs that have lost their mount, a lock or changes need a restart. For example, when the
 //!   mount's process was killed, containers still hold the dead mount, on which every call fails. [`dead_mounts`] finds
-//!   these containers, `restarts` restarts them, and `incidents` tells the cluster.
+//!   these containers, `restarts` restarts them, and `incidents` tells the cluster. [`last_session`] finds the session
+//!   that a node's dead mount has left behind.
 //!
 //! A system call on a mount may never return, as when the cluster has no majority. So this code reads the kernel's
 //! tables where it can ([`points`], [`overlap`]), and [`probe`] makes its calls in another thread, with a time limit.
@@ -19,6 +20,7 @@ pub mod beside_node;
 pub mod dead_mounts;
 pub mod guard;
 mod incidents;
+pub mod last_session;
 pub mod metrics;
 pub mod next_boot;
 pub mod options;

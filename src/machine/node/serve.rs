@@ -4,9 +4,10 @@
 //! through this node, and the mount, if there is one, works. So the services that start after the node can use the tree
 //! at once.
 
-use crate::fs::Query;
+use crate::fs::{Query, SessionId};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::mount::beside_node::{self, NodeMount};
+use crate::machine::mount::last_session;
 use crate::machine::mount::points::{self, is_usable};
 use crate::machine::process::runtime::block_on_one_thread;
 use crate::machine::turn::services;
@@ -62,6 +63,8 @@ pub fn run_node(
         let claim = Claim::new(options).await?.with_rewriting(rewriting);
         // The threads that write the log outlive the node, so the lock must not be released when the node is dropped.
         claim.lock_until_exit();
+        // Read the record now, because the new mount will overwrite it.
+        let dead_session = mount.as_ref().and_then(find_dead_session);
         if let Some(mount) = mount {
             let started = Arc::new(Notify::new());
             tokio::spawn(mount.keep(started.clone(), claim.stopping()));
@@ -70,6 +73,9 @@ pub fn run_node(
         }
 
         let mut node = claim.start().await?;
+        if let Some(session) = dead_session {
+            node.end_dead_session(session);
+        }
         if notify::is_wanted() {
             tokio::spawn(announce(node.proxy("readiness"), mount_point.clone(), is_ready));
         }
@@ -90,6 +96,12 @@ pub fn run_node(
         if is_removed { beside_node::release(&path) } else { beside_node::log_remaining(&path) }
     }
     ended
+}
+
+fn find_dead_session(mount: &NodeMount) -> Option<SessionId> {
+    let session = last_session::find_dead(mount.session_file.as_ref()?, mount.cluster)?;
+    tracing::info!("the previous mount has ended; it had session {}", session.0);
+    Some(session)
 }
 
 /// Load the certificate, as soon as it is valid by this machine's clock.

@@ -116,10 +116,10 @@ impl Server {
         body: Bytes,
         client_time: Option<ClusterTime>,
     ) -> (Response, Bytes) {
-        // `may_be_proposed` has the rules for clients. A node is exempt from them for two commands: the recall of a
-        // delegation, and the report of its own start.
-        let is_recall = from.is_some() && matches!(request.command, Command::Recall(_));
-        let is_allowed_for_node = is_recall || is_own_start(from, &request);
+        // `may_be_proposed` has the rules for clients. A node is exempt from them for three commands: the recall of a
+        // delegation, the end of its dead mount's session, and the report of its own start.
+        let is_recall_or_end = matches!(request.command, Command::Recall(_) | Command::EndSession { .. });
+        let is_allowed_for_node = (from.is_some() && is_recall_or_end) || is_own_start(from, &request);
         let outcome = match may_be_proposed(&request, &body, client_time) {
             Err(refusal) if !is_allowed_for_node => Ok(Err(refusal)),
             _ => within(deadline(wait_ms), self.inner.replica.propose_unless_late(request, body, client_time)).await,

@@ -132,6 +132,7 @@ fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> ExitResu
         keys: cluster.client_directory(),
         options,
         log: Some(log.clone()),
+        session_file: None,
     };
     let log_from = length(&log);
     Ok(StartedProcess { name: format!("the mount at {}", path.display()), child: mount.start()?, log, log_from })
@@ -139,7 +140,7 @@ fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> ExitResu
 
 fn spawn(name: String, argv: Vec<&OsStr>, log: PathBuf) -> ExitResult<StartedProcess> {
     let log_from = length(&log);
-    let child = children::Detached { argv, log: Some(&log) }.start()?;
+    let child = children::Detached { argv, variable: None, log: Some(&log) }.start()?;
     Ok(StartedProcess { name, child, log, log_from })
 }
 

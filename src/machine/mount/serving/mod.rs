@@ -28,6 +28,7 @@ pub use cluster::probe;
 pub use request::MountRequest;
 
 use super::guard::MountPoint;
+use super::last_session;
 use super::metrics;
 use super::overlap::MountedDirectory;
 use super::parent::Parent;
@@ -114,6 +115,7 @@ pub async fn serve(
     // With `at_once`, the parent has got this report already, and the call does nothing.
     parent.mounted()?;
 
+    tokio::spawn(last_session::keep_recording(tree.proxy.clone(), tree.cluster));
     if let Some(metrics) = metrics {
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }

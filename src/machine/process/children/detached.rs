@@ -14,6 +14,8 @@ use std::process::{Child, Command, Stdio};
 /// A `keelfs` process to start: its arguments, and where its output goes.
 pub struct Detached<'a> {
     pub argv: Vec<&'a OsStr>,
+    /// A further environment variable, with its value.
+    pub variable: Option<(&'a str, &'a OsStr)>,
     /// `None`: the same output as this process.
     pub log: Option<&'a Path>,
 }
@@ -31,6 +33,7 @@ impl Detached<'_> {
         withhold_descriptors();
         command
             .args(&self.argv)
+            .envs(self.variable)
             // The child's arguments say whether it uses a certificate, and which. The environment must not add one.
             .env_remove(KEYS_VARIABLE)
             .current_dir("/")

@@ -1,5 +1,6 @@
 //! Processes, machines, links and clocks that fail, and the way back.
 
+mod boots;
 mod clocks;
 mod kills;
 mod mounts;
