@@ -45,15 +45,17 @@ pub fn table(reports: &[NodeReport]) -> String {
     // The versions are shown only if they differ: during an upgrade, the user wants to know which nodes are done.
     let versions: BTreeSet<_> = reports.iter().filter_map(|report| report.version.as_ref()).collect();
     let with_version = versions.len() > 1;
-    columns(heads, reports.iter().map(|report| row(report, with_version)).collect())
+    // The hash changes with each entry. So the hash of a node that has applied fewer entries would look like damage.
+    let newest = reports.iter().filter_map(|report| report.applied).max();
+    columns(heads, reports.iter().map(|report| row(report, with_version, report.applied == newest)).collect())
 }
 
-fn row(report: &NodeReport, with_version: bool) -> [String; 15] {
+fn row(report: &NodeReport, with_version: bool, with_hash: bool) -> [String; 15] {
     fn or_dash(value: Option<impl ToString>) -> String {
         value.map_or("-".into(), |value| value.to_string())
     }
     let scrubbed = report.scrub_ended_seconds.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
-    let hash = report.state_hash.as_ref().map(|hash| hash.chars().take(12).collect::<String>());
+    let hash = report.state_hash.as_ref().filter(|_| with_hash).map(|hash| hash.chars().take(12).collect::<String>());
     let mount = match &report.mount_failure {
         Some(_) => "missing".into(),
         None => or_dash(report.mount.as_ref().map(|path| path.display())),
@@ -171,6 +173,17 @@ mod tests {
     use super::*;
     use crate::monitor::health::tests::{down, report};
     use crate::monitor::health::with_lags;
+
+    #[test]
+    fn only_hashes_of_the_same_entry_are_shown() {
+        let other = |id, applied, hash: &str| NodeReport {
+            applied: Some(applied),
+            state_hash: Some(hash.into()),
+            ..report(id, "Follower", 3)
+        };
+        let shown = table(&[report(1, "Leader", 3), other(2, 7, "earlier"), other(3, 8, "damaged")]);
+        assert!(shown.contains("abab") && shown.contains("damaged") && !shown.contains("earlier"), "{shown}");
+    }
 
     #[test]
     fn a_table_leaves_out_columns_without_values() {

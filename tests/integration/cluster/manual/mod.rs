@@ -85,7 +85,9 @@ fn commands(example: &Example) -> impl Iterator<Item = (&str, &str)> {
 
 /// The words of an output, without those that differ between runs: numbers, hashes, and which node leads.
 fn shape(output: &str) -> Vec<String> {
-    let stable = |word: &str| if word.contains(|c: char| c.is_ascii_digit()) { "#" } else { word }.to_owned();
+    // A node that is one entry behind has a dash for its hash.
+    let varies = |word: &str| word == "-" || word.contains(|c: char| c.is_ascii_digit());
+    let stable = |word: &str| if varies(word) { "#" } else { word }.to_owned();
     output.replace("follower", "leader").split_whitespace().map(stable).collect()
 }
 
