@@ -107,7 +107,7 @@ pub fn old_mounts(clients: &[ClientReport], nodes: &[NodeReport]) -> Option<Prob
     let machines: BTreeSet<&str> = clients.iter().filter(is_old).map(|client| &*client.machine).collect();
     let machines = Vec::from_iter(machines);
     let what = format!("mounts on {} run an older release than the nodes", machines.join(", "));
-    let advice = "upgrade the package there, and run `keelfs remount`";
+    let advice = "run `keelfs remount` there, once `keelfs --version` shows the new release";
     (!machines.is_empty()).then(|| Problem::notice("old-mounts", what, advice))
 }
 
