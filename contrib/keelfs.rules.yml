@@ -20,6 +20,14 @@ groups:
         annotations:
           summary: "Node {{ $labels.member }} of {{ $labels.job }} does not respond"
 
+      - alert: KeelfsLinkDown
+        expr: keelfs_link_down_seconds >= 8 and on (job, member) keelfs_member_responds == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The link from {{ $labels.instance }} to node {{ $labels.member }} is down, or drops large packets"
+
       - alert: KeelfsNoFailureTolerated
         expr: keelfs_nodes_may_fail == 0 and on (instance) count by (instance) (keelfs_member_responds) > 2
         for: 5m

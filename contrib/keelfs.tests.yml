@@ -42,6 +42,7 @@ tests:
       - {alertname: KeelfsNoMajority, eval_time: 2h}
       - {alertname: KeelfsMemberDown, eval_time: 2h}
       - {alertname: KeelfsNoFailureTolerated, eval_time: 2h}
+      - {alertname: KeelfsLinkDown, eval_time: 2h}
       - {alertname: KeelfsNotScraped, eval_time: 2h}
       - {alertname: KeelfsMemberLags, eval_time: 2h}
       - {alertname: KeelfsManyElections, eval_time: 1h}
@@ -53,6 +54,24 @@ tests:
       - {alertname: KeelfsMountFails, eval_time: 2h}
       - {alertname: KeelfsChangesLost, eval_time: 2h}
       - {alertname: KeelfsRestarts, eval_time: 2h}
+
+  - name: a follower reaches neither node 3, which runs, nor node 4, which is down
+    interval: 1m
+    input_series:
+      - series: keelfs_member_responds{job="keelfs", instance="a", member="3"}
+        values: 1x10
+      - series: keelfs_member_responds{job="keelfs", instance="a", member="4"}
+        values: 0x10
+      - series: keelfs_link_down_seconds{job="keelfs", instance="b", member="3"}
+        values: 0+60x10
+      - series: keelfs_link_down_seconds{job="keelfs", instance="b", member="4"}
+        values: 0+60x10
+    alert_rule_test:
+      - alertname: KeelfsLinkDown
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs, instance: b, member: "3"}
+            exp_annotations: {summary: "The link from b to node 3 is down, or drops large packets"}
 
   - name: a mount that writes behind is killed
     interval: 1m

@@ -70,7 +70,7 @@ pub use keelfs_protocol::{
     Comparison, Events, FailureTolerance, Finding, Gap, Invalidation, Member, MemberChange, MemberChanged, NodeKind,
     ReplicaStatus, Roster, RosterEntry, ScrubStatus, TargetRole, TryError,
 };
-pub use leases::{LeaseCounts, LocalAnswer};
+pub use leases::{FarClient, FarReaders, LeaseCounts, LocalAnswer};
 pub use members::catching_up::CatchUp;
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
 pub use members::changes::{MemberError, member_name};

@@ -11,10 +11,12 @@ use super::base::views::Views;
 use super::leases::Leases;
 use super::members::admission::AdmissionControl;
 use super::members::catching_up::CatchingUp;
+use super::members::connectivity::Connectivity;
 use super::members::disks::Disks;
 use super::members::distances::Distances;
 use super::members::downtime::Downtime;
 use super::members::progress;
+use super::members::recent_commits::RecentCommits;
 use super::members::retention::Retention;
 use super::members::voters::Voters;
 use super::peers::Peers;
@@ -50,6 +52,10 @@ pub struct Parts {
     pub syncs: Arc<Syncs>,
     /// How much data the members that are far behind still lack.
     pub catching_up: CatchingUp,
+    /// What every member should have by now.
+    pub recent_commits: RecentCommits,
+    /// Which other members this node reaches.
+    pub connectivity: Connectivity,
     /// How far away the other members are.
     pub distances: Distances,
     /// Tells a new leader how much time has passed since the last entry.

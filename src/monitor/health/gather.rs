@@ -48,7 +48,8 @@ pub async fn gather_members(
         let host = entry.member.address.clone();
         let report = found.iter().find(|report| report.id == id).cloned().unwrap_or_else(|| {
             let why = format!("cannot look up {host} in DNS or /etc/hosts");
-            NodeReport::of(id, (Ipv4Addr::UNSPECIFIED, 0).into(), Err(why))
+            let report = NodeReport::of(id, (Ipv4Addr::UNSPECIFIED, 0).into(), Err(why));
+            NodeReport { down_seconds: down_seconds(id, leader(&found), &metrics), ..report }
         });
         // A witness that is down cannot report that it is a witness, but the metrics of the other nodes say so. Its
         // report then gets an empty `WitnessReport`.
@@ -161,7 +162,7 @@ fn add_leaders_view(report: &mut NodeReport, leader: Option<NodeId>, metrics: &B
     let by_leader = flag(leaders_metrics, names::MEMBER_SHUTTING_DOWN);
     let by_itself = flag(metrics_of(Some(id), metrics), names::MEMBER_SHUTTING_DOWN);
     report.shutting_down = by_leader.or(by_itself) == Some(true);
-    report.down_seconds = silent_seconds(leaders_metrics, id).filter(|_| !report.responds());
+    report.down_seconds = down_seconds(id, leader, metrics).filter(|_| !report.responds());
     // The leader's figures are used only if the node has not reported its own progress.
     report.catch_up = report.catch_up.or(catching_up::parse(leaders_metrics, id));
     // A former leader may still claim to lead, for example if its disk hangs, so that it cannot store the new term.
@@ -178,6 +179,13 @@ fn metrics_of(node: Option<NodeId>, metrics: &BTreeMap<NodeId, String>) -> &str 
 /// How long ago a member has responded to the leader, if it ever has.
 fn silent_seconds(leaders_metrics: &str, member: NodeId) -> Option<u64> {
     of_member(leaders_metrics, names::MEMBER_SILENT_SECONDS, member)
+}
+
+/// For how long a member that does not respond has been down. The leader may never have heard it, as when that member
+/// was the previous leader. Then the probes of the other nodes tell.
+fn down_seconds(member: NodeId, leader: Option<NodeId>, metrics: &BTreeMap<NodeId, String>) -> Option<u64> {
+    let by_probes = metrics.values().filter_map(|metrics| of_member(metrics, names::LINK_DOWN_SECONDS, member));
+    silent_seconds(metrics_of(leader, metrics), member).or(by_probes.max())
 }
 
 /// Ask a node for its status.

@@ -12,6 +12,8 @@
 //! | `readiness` | which voters the majority can rely on |
 //! | `problem`, `problems` | what needs attention, and what to do about it |
 //! | `nodes` | nodes that are down, full, behind or damaged |
+//! | `links` | links between nodes that are down |
+//! | `readers` | far readers that slow down changes |
 //! | `formats` | old nodes and holds, which keep the format from rising |
 //! | `setup` | certificates that differ between nodes or expire soon, and nodes that await their restart |
 //! | `clock_offset`, `clocks` | nodes with a wrong clock |
@@ -37,10 +39,12 @@ mod clocks;
 mod formats;
 mod gather;
 mod incidents;
+mod links;
 mod losses;
 mod nodes;
 mod problem;
 mod problems;
+mod readers;
 mod readiness;
 mod report;
 mod series;
@@ -61,6 +65,7 @@ pub use losses::LossReport;
 pub use nodes::{damage, in_files, of_nodes};
 pub use problem::{ClusterHealth, Problem, Severity};
 pub use problems::{of_backups, of_losses, of_snapshots, problems, summary};
+pub use readers::ReadersReport;
 pub use readiness::Readiness;
 pub use report::{KeysReport, NodeReport, leader, with_lags};
 pub use series::value;

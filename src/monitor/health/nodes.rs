@@ -3,6 +3,7 @@
 //! Each function `of_…` examines one aspect of a node's report, and returns a [`Problem`] if that aspect needs
 //! attention: a fixed name for programs, what is wrong, and advice. In those texts, "it" is the node.
 
+use super::links::mtu_test;
 use super::problem::{Problem, Severity};
 use super::report::NodeReport;
 use crate::monitor::metrics::MOUNT_IS_SILENT;
@@ -76,8 +77,11 @@ fn of_replica(report: &NodeReport, roster: &Roster) -> Option<Problem> {
     if report.is_behind() && report.storage_full != Some(true) {
         let severity = if voter_entry.is_some() { Severity::Warning } else { Severity::Notice };
         let what = report.progress().unwrap_or("it is behind the leader".into());
-        let advice = "wait until it has caught up. If it makes no progress, run `keelfs doctor` on its machine, and \
-                      `keelfs check --repair`";
+        let advice = format!(
+            "wait until it has caught up. If it makes no progress, a wrong MTU is a likely cause: on the leader's machine, \
+             {}. Otherwise run `keelfs doctor` on its machine, and `keelfs check --repair`",
+            mtu_test(report)
+        );
         return Some(Problem { severity, ..Problem::warning("node-behind", what, advice) });
     }
     let advice = "if this lasts, run `keelfs doctor` on its machine";
@@ -102,6 +106,9 @@ fn advice_for_absence(report: &NodeReport, roster: &Roster) -> String {
         Some((new, _)) => format!("node {new} replaces it, once that has caught up"),
         None if is_trial(report) => {
             format!("start it again, in a trial cluster with `keelfs cluster restart {}`", report.id)
+        }
+        None if report.may_be_rebooting() => {
+            "if its machine reboots, wait. Otherwise start its machine, or run `keelfs doctor` there".into()
         }
         None => "start its machine, or run `keelfs doctor` there. If the machine is lost for good, replace it \
                  (docs/membership.md)"

@@ -32,6 +32,7 @@ pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     let mut problems: Vec<Problem> = of_cluster(reports, roster).into_iter().collect();
     problems.extend(reports.iter().flat_map(damage));
     problems.extend(of_nodes(reports, roster));
+    problems.extend(of_links(reports, roster));
     problems.extend(of_full_disks(reports, roster));
     problems.extend(of_sessions(reports));
     problems.extend(of_quotas(reports));
@@ -44,6 +45,11 @@ pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     problems.extend(mixed_versions(reports));
     problems.sort_by_key(|problem| problem.severity);
     problems
+}
+
+/// The links between ready voters that are down. Any other voter has a warning of its own.
+fn of_links(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
+    Readiness::of(reports, roster).down_links().filter_map(|link| link.problem(reports)).collect()
 }
 
 fn of_sessions(reports: &[NodeReport]) -> Option<Problem> {

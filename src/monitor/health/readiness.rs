@@ -3,11 +3,15 @@
 //! A voter is *ready* if it responds, can store the next change, could start again, and is not about to stop. A node
 //! that is full or far behind still votes, but a majority that depends on it commits no data.
 //!
+//! Ready voters form a majority only if they are also connected. For example, if nodes 2 and 3 reach only node 1, then
+//! either of them may stop, but node 1 may not.
+//!
 //! Two sources are combined. The *roster* is the list of members, and if it comes from the leader, it says which of
 //! them respond to the leader. But the leader takes a moment to notice that a node is down, and the roster says nothing
 //! about disks. So the caller has also asked each node for its own [`NodeReport`], which shows all other faults.
 
-use super::report::NodeReport;
+use super::links::{FailingLink, failing_links};
+use super::report::{NodeReport, leader};
 use crate::net::NodeId;
 use crate::raft::{Roster, RosterEntry};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,11 +21,14 @@ pub struct Readiness {
     pub ready: BTreeSet<NodeId>,
     /// The voters that are not ready, each with a text that names its fault and says what to do.
     pub unready: BTreeMap<NodeId, &'static str>,
+    leader: Option<NodeId>,
+    links: Vec<FailingLink>,
 }
 
 impl Readiness {
     pub fn of(reports: &[NodeReport], roster: &Roster) -> Readiness {
-        let mut readiness = Readiness::default();
+        let mut readiness =
+            Readiness { leader: leader(reports), links: failing_links(reports), ..Readiness::default() };
         for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.voter) {
             let report = reports.iter().find(|report| report.id == node);
             if let Some(fault) = fault_of(report, entry) {
@@ -37,25 +44,90 @@ impl Readiness {
         self.ready.len() + self.unready.len()
     }
 
-    /// So many of the ready voters may fail before the majority is lost.
+    /// So many of the ready voters may fail before the majority is lost, whichever they are.
     pub fn may_fail(&self) -> usize {
-        self.ready.len().saturating_sub(self.voters() / 2 + 1)
+        let spare = self.ready.len().saturating_sub(self.majority());
+        if !self.lacks_link() {
+            return spare;
+        }
+        (1..=spare).take_while(|failures| self.survives(&self.ready, *failures, NodeId::MIN)).count()
+    }
+
+    /// Whether these voters keep a majority if any `failures` of them fail. Only those from the id `first` on are tried,
+    /// so that each combination is tried once.
+    fn survives(&self, voters: &BTreeSet<NodeId>, failures: usize, first: NodeId) -> bool {
+        if failures == 0 {
+            return self.can_commit(voters);
+        }
+        voters.range(first..).all(|&node| self.survives(&without(voters, node), failures - 1, node))
     }
 
     pub fn has_majority(&self) -> bool {
         self.has_majority_without(|_| false)
     }
 
-    /// Whether a majority is still ready after the nodes for which `stops` is true have stopped.
+    /// Whether a majority is still ready and connected after the nodes for which `stops` is true have stopped.
     pub fn has_majority_without(&self, stops: impl Fn(NodeId) -> bool) -> bool {
-        self.ready.iter().filter(|node| !stops(**node)).count() > self.voters() / 2
+        self.can_commit(&self.ready.iter().copied().filter(|node| !stops(*node)).collect())
     }
 
     /// A text to append to a message. For each voter that is not ready, it has a part such as `; node 3 is full: free
-    /// space on its disk`.
+    /// space on its disk`. Each failing link has a part too.
     pub fn faults(&self) -> String {
-        self.unready.iter().map(|(node, fault)| format!("; node {node} {fault}")).collect()
+        let of_nodes = self.unready.iter().map(|(node, fault)| format!("; node {node} {fault}"));
+        let of_links = self.failing_among(&self.ready).map(|FailingLink { from, to, is_down }| {
+            let fault = if is_down { "is down: see `keelfs status`" } else { "is not known to work yet" };
+            format!("; the link from node {from} to node {to} {fault}")
+        });
+        of_nodes.chain(of_links).collect()
     }
+
+    /// Whether a link between two ready voters is down.
+    pub(crate) fn lacks_link(&self) -> bool {
+        self.down_links().next().is_some()
+    }
+
+    /// The links between ready voters that are down.
+    pub(super) fn down_links(&self) -> impl Iterator<Item = FailingLink> {
+        self.failing_among(&self.ready).filter(|link| link.is_down)
+    }
+
+    fn failing_among(&self, nodes: &BTreeSet<NodeId>) -> impl Iterator<Item = FailingLink> {
+        self.links.iter().copied().filter(|link| nodes.contains(&link.from) && nodes.contains(&link.to))
+    }
+
+    fn majority(&self) -> usize {
+        self.voters() / 2 + 1
+    }
+
+    /// Whether the cluster works with only these voters.
+    fn can_commit(&self, voters: &BTreeSet<NodeId>) -> bool {
+        self.keeps_leader(voters) || self.can_elect(voters)
+    }
+
+    /// Whether the leader is among these voters, and reaches a majority there. It needs no links between the others.
+    fn keeps_leader(&self, voters: &BTreeSet<NodeId>) -> bool {
+        let Some(leader) = self.leader.filter(|leader| voters.contains(leader)) else { return false };
+        let is_of_leader = |link: &FailingLink| link.from == leader || link.to == leader;
+        let cut_off = self.failing_among(voters).filter(|link| link.is_down && is_of_leader(link)).count();
+        voters.len() - cut_off >= self.majority()
+    }
+
+    /// Whether these voters contain a majority in which each node reaches each other one. Fewer links may not do: a node
+    /// that reaches all others cannot win an election if its log is shorter than theirs.
+    ///
+    /// Each link must be known to work. In a round of restarts, no node may have run for long enough to call it down.
+    fn can_elect(&self, voters: &BTreeSet<NodeId>) -> bool {
+        if voters.len() < self.majority() {
+            return false;
+        }
+        let Some(FailingLink { from, to, .. }) = self.failing_among(voters).next() else { return true };
+        self.can_elect(&without(voters, from)) || self.can_elect(&without(voters, to))
+    }
+}
+
+fn without(nodes: &BTreeSet<NodeId>, node: NodeId) -> BTreeSet<NodeId> {
+    nodes - &BTreeSet::from([node])
 }
 
 /// Why a voter is not ready, and what to do. `None`: it is ready.
@@ -63,16 +135,17 @@ fn fault_of(report: Option<&NodeReport>, entry: &RosterEntry) -> Option<&'static
     // A voter must respond both to the leader and to this client. `answers` is `None` if the roster is not the
     // leader's, and then only the report counts.
     let is_cut_off_from_leader = entry.answers == Some(false);
-    let report_if_responding = report.filter(|report| report.responds() && !is_cut_off_from_leader);
-    let fault = match report_if_responding {
-        None => "does not respond: start it, or if it is lost, replace it",
+    let fault = match report {
+        Some(report) if report.may_be_rebooting() => "does not respond: wait if it reboots, or else start it",
+        _ if !report.is_some_and(NodeReport::responds) => "does not respond: start it, or if it is lost, replace it",
+        _ if is_cut_off_from_leader => "does not respond to the leader: if this lasts, see `keelfs status`",
         Some(report) if report.shutting_down => "is shutting down: wait until its machine is back",
         Some(report) if report.disk_hangs => "has a disk that hangs: check that disk",
         Some(report) if report.data_missing.is_some() => "may not start again: see `keelfs status`",
         Some(report) if report.disk_unusable.is_some() => "cannot use its disk: see `keelfs status`",
         Some(report) if report.storage_full == Some(true) => "is full: free space on its disk",
-        Some(report) if report.is_behind() => "is behind the leader: let it catch up",
-        Some(_) => return None,
+        Some(report) if report.is_behind() => "is behind the leader: let it catch up, as `keelfs status` advises",
+        _ => return None,
     };
     Some(fault)
 }

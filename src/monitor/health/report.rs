@@ -9,6 +9,7 @@ use super::catching_up;
 use super::clock_offset::ClockOffset;
 use super::incidents::IncidentReport;
 use super::losses::LossReport;
+use super::readers::ReadersReport;
 use super::series::{self, reason, value};
 use super::snapshots::SnapshotsReport;
 use super::witnesses::WitnessReport;
@@ -17,6 +18,7 @@ use crate::net::{NodeAddress, NodeId};
 use crate::proxy::NodeStatus;
 use crate::raft::{CatchUp, Comparison, ScrubStatus};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -24,6 +26,8 @@ pub type KeysReport = crate::net::keys::Summary;
 
 /// A node counts as behind if it lacks so many of the leader's entries. A smaller lag may last only for a moment.
 const LAG_ENTRIES: u64 = 5000;
+/// How long a node may be down for a reboot of its machine.
+const REBOOT_SECONDS_MAX: u64 = 10 * 60;
 
 /// The report of one node. Fields that the node did not report are null.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -93,8 +97,11 @@ pub struct NodeReport {
     pub mount_failure: Option<String>,
     /// Why there is no response.
     pub error: Option<String>,
-    /// If the node does not respond: how long ago it has responded to the leader, if it ever has.
+    /// If the node does not respond: for how long it is known to have been down.
     pub down_seconds: Option<u64>,
+    /// For each other member, for how long large messages of this node have not reached it. 0: they do.
+    pub link_down_seconds: BTreeMap<NodeId, u64>,
+    pub far_readers: ReadersReport,
     /// The format of the state, and the newest one that the node supports.
     pub format: Option<u32>,
     pub format_supported: Option<u32>,
@@ -194,6 +201,8 @@ impl NodeReport {
             error,
             scrub_ended_seconds: None,
             down_seconds: None,
+            link_down_seconds: BTreeMap::new(),
+            far_readers: ReadersReport::default(),
             format: None,
             format_supported: None,
             format_held: None,
@@ -220,6 +229,8 @@ impl NodeReport {
             format: format(names::STATE_FORMAT),
             format_supported: format(names::STATE_FORMAT_SUPPORTED),
             format_held: number(names::STATE_FORMAT_HELD).map(|held| held == 1),
+            link_down_seconds: series::by_member(metrics, names::LINK_DOWN_SECONDS),
+            far_readers: ReadersReport::parse(metrics),
             keys: keys_report(metrics),
             witness: WitnessReport::parse(metrics),
             keys_expiry_seconds: number(names::KEYS_EXPIRY_TIMESTAMP_SECONDS),
@@ -253,6 +264,11 @@ impl NodeReport {
 
     pub fn responds(&self) -> bool {
         self.error.is_none()
+    }
+
+    /// Whether the node has been down for so short a time that its machine may only be rebooting.
+    pub(super) fn may_be_rebooting(&self) -> bool {
+        self.down_seconds.is_some_and(|seconds| seconds < REBOOT_SECONDS_MAX)
     }
 
     /// Whether the node cannot use its data directory, or lacks a file that its next start needs. Such a node may

@@ -11,6 +11,7 @@
 
 use crate::monitor::label;
 use crate::net::NodeId;
+use std::collections::BTreeMap;
 
 /// The value of one series in the text `metrics`. `series` is the name, with the labels if there are any.
 pub fn value(metrics: &str, series: &str) -> Option<f64> {
@@ -25,6 +26,12 @@ pub fn number(metrics: &str, series: &str) -> Option<u64> {
 /// The value that a metric has for one member.
 pub fn of_member(metrics: &str, name: &str, member: NodeId) -> Option<u64> {
     number(metrics, &with_label(name, label::MEMBER, member))
+}
+
+/// The values that a metric has for all members.
+pub fn by_member(metrics: &str, name: &str) -> BTreeMap<NodeId, u64> {
+    let all = labelled(metrics, name, label::MEMBER);
+    all.into_iter().filter_map(|(member, value)| Some((member.parse().ok()?, value))).collect()
 }
 
 /// The series of a metric with one label.

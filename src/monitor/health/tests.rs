@@ -113,6 +113,54 @@ fn a_voter_that_is_full_behind_or_stopping_is_no_spare() {
     }
 }
 
+/// For a cluster of so many voters with these links down: how many nodes may fail, and which may not stop.
+fn with_down_links(voters: NodeId, links: &[(NodeId, NodeId)]) -> (usize, Vec<NodeId>) {
+    let mut reports = reports();
+    for (from, to) in links {
+        reports[*from as usize - 1].link_down_seconds.insert(*to, 60);
+    }
+    let readiness = Readiness::of(&reports, &roster(1..=voters));
+    assert!(readiness.has_majority());
+    let needed = (1..=voters).filter(|stopped| !readiness.has_majority_without(|node| node == *stopped));
+    (readiness.may_fail(), needed.collect())
+}
+
+#[test]
+fn a_node_may_stop_only_if_the_others_are_connected() {
+    assert_eq!(with_down_links(3, &[(2, 3), (3, 2)]), (0, vec![1]));
+    assert_eq!(with_down_links(3, &[(3, 2)]), (0, vec![1]), "one direction");
+    assert_eq!(with_down_links(3, &[(1, 3), (3, 1)]), (0, vec![2]));
+    assert_eq!(with_down_links(3, &[(2, 6), (6, 3)]), (1, vec![]), "a learner");
+    assert_eq!(with_down_links(4, &[(2, 3)]), (0, vec![1]));
+    assert_eq!(with_down_links(5, &[(4, 5)]), (1, vec![]));
+    let between_followers = [(2, 3), (2, 4), (2, 5), (3, 4), (3, 5), (4, 5)];
+    assert_eq!(with_down_links(5, &between_followers), (0, vec![1]));
+}
+
+#[test]
+fn a_link_that_was_not_probed_yet_causes_no_alarm_but_keeps_the_leader() {
+    let mut reports = reports();
+    reports[1].link_down_seconds = [(1, 1), (3, 1)].into();
+    assert!(summary(&reports, &roster(1..=3)).starts_with("healthy; 1 more node may fail"));
+    let readiness = Readiness::of(&reports, &roster(1..=3));
+    assert_eq!([1, 3].map(|stopped| readiness.has_majority_without(|node| node == stopped)), [false, true]);
+}
+
+#[test]
+fn a_node_that_is_down_causes_no_warning_about_links_and_is_replaced_only_later() {
+    let advice_after = |seconds| {
+        let mut reports = reports();
+        reports[1].link_down_seconds.insert(3, 60);
+        reports[2] = NodeReport { down_seconds: Some(seconds), ..down(3) };
+        reports[2].host = "keel3:7700".into();
+        let found = problems(&reports, &roster(1..=5));
+        assert_eq!(found.len(), 1, "{found:?}");
+        [found[0].advice.clone(), Readiness::of(&reports, &roster(1..=5)).faults()]
+    };
+    assert!(advice_after(90).iter().all(|advice| advice.contains("reboots") && !advice.contains("replace")));
+    assert!(advice_after(600).iter().all(|advice| advice.contains("replace it")));
+}
+
 #[test]
 fn a_node_that_only_seems_full_gets_no_advice_to_delete_files() {
     for series in ["keelfs_data_missing", "keelfs_disk_unusable"] {

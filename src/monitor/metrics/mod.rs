@@ -5,7 +5,7 @@
 //! | `text` | the format |
 //! | `node`, `mount` | what a node and a mount report |
 //! | `process` | what both report about their process |
-//! | `backups`, `own_mount`, `snapshots`, `storage`, `upkeep` | further parts of a node's report |
+//! | `backups`, `network`, `own_mount`, `snapshots`, `storage`, `upkeep` | further parts of a node's report |
 //!
 //! Counting happens where the work is done ([`crate::telemetry::timings`]). All other values are read when somebody
 //! asks.
@@ -15,6 +15,7 @@
 
 mod backups;
 mod mount;
+mod network;
 mod node;
 mod own_mount;
 mod process;

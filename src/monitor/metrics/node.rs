@@ -6,7 +6,7 @@
 
 use super::storage::StorageFault;
 use super::text::{Writer, text};
-use super::{backups, own_mount, process, snapshots, upkeep};
+use super::{backups, network, own_mount, process, snapshots, upkeep};
 use crate::fs::{Answer, FORMAT, Query, State, Usage};
 use crate::monitor::notice::Notice;
 use crate::monitor::{label, names};
@@ -118,6 +118,7 @@ impl NodeMetrics {
         compute(|| own_mount::write(writer, &state, log_end_at_start))?;
         raft(writer, &status, self)?;
         members(writer, &self.replica, &gauges)?;
+        network::write(writer, &self.replica)?;
         formats(writer, &state)?;
         keys(writer, self.keys.as_ref().map(Keys::summary))?;
         key_expiry(writer, self.keys.as_ref())?;

@@ -15,7 +15,9 @@
 //! The only exception is the client's own commands, because the client drops what they touch when it sends them. To
 //! use that exception, the client tells the node which session is its own ([`Clients::name_session`]).
 
+use super::cost::{FarClient, is_lasting};
 use keelfs_base::limits::OBJECTS_MAX;
+use keelfs_base::round_trip::RoundTrips;
 use keelfs_fs::{Object, Sequence, SessionId};
 use keelfs_protocol::Invalidation;
 use std::collections::{BTreeMap, VecDeque};
@@ -68,9 +70,32 @@ struct ClientLease {
     /// Which commands count as the client's own: those of this session, from this sequence number on. `None`: the
     /// client has not named its session.
     first_own: Option<RequestId>,
+    /// When this node last responded to a renewal. The client's next request follows at once, which gives a round trip.
+    responded: Instant,
+    round_trips: RoundTrips,
+    /// How often a change of another client has waited for this client.
+    invalidations: u32,
 }
 
 impl ClientLease {
+    /// A lease that begins `now`, when this node has received the entries up to `received`.
+    fn new(received: u64, until: Instant, now: Instant) -> ClientLease {
+        let round_trips = RoundTrips::default();
+        ClientLease {
+            dropped: received,
+            sent: received,
+            until,
+            first_own: None,
+            responded: now,
+            round_trips,
+            invalidations: 0,
+        }
+    }
+
+    fn session(&self) -> Option<SessionId> {
+        self.first_own.map(|first| first.session)
+    }
+
     /// Whether the entry is a command of this client, about which the client need not be told.
     fn is_own(&self, entry: &Touched) -> bool {
         let (Some(first), Some(request)) = (self.first_own, entry.request) else { return false };
@@ -121,6 +146,20 @@ impl Clients {
         self.leases.values().filter(|lease| lease.until > now).count()
     }
 
+    /// Whether this is the session of a client with a lease.
+    pub fn has_session(&self, session: SessionId) -> bool {
+        self.leases.values().any(|lease| lease.session() == Some(session))
+    }
+
+    /// The farthest of the clients whose lease is a [lasting cost](is_lasting).
+    pub fn farthest(&self, now: Instant) -> Option<FarClient> {
+        let far = self.leases.values().filter(|lease| lease.until > now).filter_map(|lease| {
+            let delay = lease.round_trips.shortest()?;
+            is_lasting(delay, lease.invalidations).then_some(FarClient { delay, session: lease.session() })
+        });
+        far.max_by_key(|client| client.delay)
+    }
+
     /// When the last of the leases ends.
     pub fn last_end(&self) -> Option<Instant> {
         self.leases.values().map(|lease| lease.until).max()
@@ -141,6 +180,7 @@ impl Clients {
         self.remove_ended(now);
         if let Some(lease) = self.leases.get_mut(&client) {
             lease.dropped = lease.dropped.max(dropped.min(lease.sent));
+            lease.round_trips.record(now.saturating_duration_since(lease.responded));
         }
         self.forget_confirmed();
     }
@@ -159,7 +199,7 @@ impl Clients {
     pub fn extend(&mut self, client: u64, received: u64, until: Instant, now: Instant) -> Invalidation {
         self.remove_ended(now);
         let Some(lease) = self.leases.get_mut(&client) else {
-            self.leases.insert(client, ClientLease { dropped: received, sent: received, until, first_own: None });
+            self.leases.insert(client, ClientLease::new(received, until, now));
             return drop_everything(received);
         };
         lease.until = lease.until.max(until);
@@ -168,7 +208,12 @@ impl Clients {
         // The client's own commands are left out. For its own write, a client drops only the written range. But a
         // response can name only the whole inode, which would make the client drop all cached contents of the file.
         let of_others = pending_after(&self.pending, lease.dropped).filter(|entry| !lease.is_own(entry));
-        drop_touched(of_others, lease.sent)
+        let invalidation = drop_touched(of_others, lease.sent);
+        lease.responded = now;
+        if invalidation.objects.as_ref().is_none_or(|objects| !objects.is_empty()) {
+            lease.invalidations = lease.invalidations.saturating_add(1);
+        }
+        invalidation
     }
 
     /// Forget the entries after `last`, which the log has removed. Other entries will get their indexes, and no client
@@ -217,4 +262,31 @@ fn drop_touched<'a>(entries: impl Iterator<Item = &'a Touched>, through: u64) ->
 /// The pending entries after `index`.
 fn pending_after(pending: &VecDeque<Touched>, index: u64) -> impl Iterator<Item = &Touched> {
     pending.range(pending.partition_point(|entry| entry.index <= index)..)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    /// What is reported of a client so many milliseconds away, after it has confirmed so many changes.
+    fn reported_delay(round_trip: u64, changes: u64) -> Option<u128> {
+        let mut clients = Clients::default();
+        let mut now = Instant::now();
+        let until = now + Duration::from_secs(60);
+        clients.extend(7, 0, until, now);
+        for index in 1..=changes {
+            now += Duration::from_millis(round_trip);
+            clients.confirm_dropped(7, index - 1, now);
+            clients.add(vec![Touched::anything(index)], now);
+            clients.extend(7, index, until, now);
+        }
+        assert_eq!(clients.farthest(until), None, "the lease has ended");
+        clients.farthest(now).map(|client| client.delay.as_millis())
+    }
+
+    #[test]
+    fn only_a_far_client_that_keeps_delaying_changes_is_reported() {
+        assert_eq!([reported_delay(80, 20), reported_delay(80, 2), reported_delay(5, 500)], [Some(80), None, None]);
+    }
 }

@@ -11,6 +11,7 @@
 //!    it, which lets all nodes apply it.
 
 use super::clients::Touched;
+use super::table::LeaseTable;
 use super::{CARRIED_REPORTS_FORMAT, Leases};
 use crate::base::blocking::compute;
 use crate::base::types::Entry;
@@ -30,7 +31,8 @@ impl Leases {
             table.touches.receive(entries);
             // Changes wait for this node while it has a lease. Add up that delay: a far node returns an unused lease.
             if table.lease.is_some_and(|lease| lease.until > Instant::now()) {
-                table.cost.count(entries);
+                let LeaseTable { cost, clients, .. } = &mut *table;
+                cost.count(entries, |session| clients.has_session(session));
             }
             // The report of these entries waits a moment for the response to their append, which can carry it.
             if self.published.state().format() >= CARRIED_REPORTS_FORMAT {

@@ -59,6 +59,7 @@ mod tasks;
 mod touches;
 mod trust;
 
+pub use cost::{FarClient, FarReaders};
 pub use reads::LocalAnswer;
 pub use trust::Trust;
 
@@ -124,6 +125,14 @@ impl Leases {
     /// How much this node's leases have delayed the changes of other machines, since the start of this process.
     pub fn total_cost(&self) -> Duration {
         self.table.lock().cost.total
+    }
+
+    /// The leases here that keep delaying the changes of others.
+    pub fn far_readers(&self) -> FarReaders {
+        let table = self.table.lock();
+        let now = Instant::now();
+        let has_lease = table.lease.is_some_and(|lease| lease.until > now);
+        FarReaders { node_delay: table.cost.lasting_delay().filter(|_| has_lease), client: table.clients.farthest(now) }
     }
 
     /// Whether the cluster's format allows leases.

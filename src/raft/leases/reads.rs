@@ -102,7 +102,7 @@ impl Leases {
             Some(lease) => Some(ReadPermit::Lease { first: lease.first }),
             None => {
                 // What an earlier lease has cost must not keep this node from asking for a new one.
-                table.cost.record_use();
+                table.cost.begin_lease();
                 self.lease_wanted.notify_one();
                 None
             }

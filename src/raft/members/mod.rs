@@ -4,9 +4,11 @@
 //! For example, removing one of three voters stops the cluster if another one is down, so the leader refuses that
 //! change.
 //!
-//! * [`voters`] computes majorities. [`progress`] and [`catching_up`] tell how much of the log each member has.
+//! * [`voters`] computes majorities. [`progress`] and [`catching_up`] tell how much of the log each member has, and
+//!   [`recent_commits`] how much it should have.
 //! * [`admission`] keeps a node with a lost or outdated disk from voting.
 //! * [`changes`] decides which changes of the membership are safe.
+//! * [`connectivity`] knows which members this node reaches.
 //! * [`disks`] decides whether the members have space for a command.
 //! * [`distances`] knows how far away the members are.
 //! * [`downtime`] lets a new leader learn from the members how much time has passed without a leader.
@@ -15,9 +17,11 @@
 pub mod admission;
 pub mod catching_up;
 pub mod changes;
+pub mod connectivity;
 pub mod disks;
 pub mod distances;
 pub mod downtime;
 pub mod progress;
+pub mod recent_commits;
 pub mod retention;
 pub mod voters;

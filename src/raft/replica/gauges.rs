@@ -3,7 +3,7 @@
 use super::Replica;
 use crate::base::blocking::compute;
 use crate::base::syncs::HUNG_TIME;
-use crate::leases::LeaseCounts;
+use crate::leases::{FarReaders, LeaseCounts};
 use crate::members::catching_up::CatchUp;
 use crate::members::progress;
 use keelfs_base::telemetry::timings::Histogram;
@@ -42,6 +42,16 @@ impl Replica {
         // A member counts as responding if its last response is no older than `silence_max`.
         let membership = self.view(self.silence_max);
         Some(membership.ready)
+    }
+
+    /// For each other member, for how long large messages of this node have not reached it. Zero: they do.
+    pub fn link_down_times(&self) -> BTreeMap<NodeId, Duration> {
+        self.parts.connectivity.down_times(&self.parts.admission)
+    }
+
+    /// How this node's readers slow down the changes of other machines.
+    pub fn far_readers(&self) -> FarReaders {
+        self.parts.leases.far_readers()
     }
 
     /// Whether appends have waited for this node's disk for too long, without any progress.

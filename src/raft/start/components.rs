@@ -75,6 +75,8 @@ pub(super) async fn create_parts(
         disks: Arc::new(Disks::new(node, log.clone())),
         syncs: Arc::default(),
         catching_up: Default::default(),
+        recent_commits: Default::default(),
+        connectivity: Default::default(),
         distances: Default::default(),
         downtime: Downtime::new(log.clone(), published.clone()),
         log,

@@ -7,6 +7,7 @@
 //! | [`dead_bodies`] | frees the data of deleted files if this node is too full to catch up |
 //! | [`join_elections`] | enables elections when the members have admitted this process |
 //! | [`downtime`](crate::members::downtime) | records the last cluster time, to count the time without a leader |
+//! | [`connectivity`](crate::members::connectivity) | probes the links to the other members |
 //! | `send_announcements` | as the leader, tells the nodes with a [lease](crate::leases) how far they may apply |
 //! | `keep_lease` | as a follower, keeps a lease from the leader while this node serves reads |
 //! | `run_previews` | applies entries early to a copy of the state, to learn which cached answers they outdate |
@@ -43,6 +44,11 @@ pub(super) fn spawn_tasks(
     spawn(raft, parts, move |raft, parts| compare::run(raft, parts, last_comparison));
     spawn(raft, parts, |_, parts| dead_bodies::run(parts));
     spawn(raft, parts, join_elections);
+    spawn(
+        raft,
+        parts,
+        |_, parts| async move { parts.connectivity.run(&parts.peers, &parts.admission, parts.own).await },
+    );
     spawn(raft, parts, |_, parts| async move { parts.downtime.run(&parts.metrics).await });
     spawn(raft, parts, |_, parts| async move { parts.leases.send_announcements(&parts.peers, parts.own).await });
     spawn(raft, parts, move |_, parts| async move { parts.leases.keep_lease(&parts.peers, parts.own, run).await });

@@ -51,4 +51,15 @@ async fn only_the_far_node_returns_a_lease_that_it_does_not_use() {
         assert!(cost < 10 * FAR, "the far node has delayed changes by {cost:?}");
     }
     assert_eq!(near.leases().total_cost(), Duration::ZERO);
+    assert_eq!(far.far_readers().node_delay, None);
+
+    // A far node that stays in use reports that.
+    let deadline = Instant::now() + PATIENCE;
+    while far.far_readers().node_delay.is_none() {
+        assert!(Instant::now() < deadline, "the far node reports no delay");
+        read(&near).await;
+        read(&far).await;
+        cluster.put("file", Bytes::new()).await;
+    }
+    assert_eq!(near.far_readers().node_delay, None);
 }

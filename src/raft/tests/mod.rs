@@ -88,6 +88,8 @@ fn parts_alone(log: &Log) -> Arc<Parts> {
         leases: Leases::new(trust, published.clone(), None),
         disks: Arc::new(Disks::new(1, log.clone())),
         catching_up: Default::default(),
+        recent_commits: Default::default(),
+        connectivity: Default::default(),
         distances: Default::default(),
         downtime: Downtime::new(log.clone(), published.clone()),
         views: Views::new(published.clone()),

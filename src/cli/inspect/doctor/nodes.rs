@@ -7,7 +7,10 @@
 use super::finding::{Check, Finding};
 use crate::client::ClusterProbe;
 use crate::machine::remote::Remote;
-use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, Member, NodeReport, Overview, Problem, Severity};
+use crate::monitor::health::clients::ClientReport;
+use crate::monitor::health::{
+    CLOCK_ADVICE, ClockOffset, Member, NodeReport, Overview, Problem, ReadersReport, Severity,
+};
 use crate::net::{NodeId, NodeList, is_revocation};
 use crate::proxy::NodeStatus;
 use crate::timing::{NEAR_TIME, ROUND_TRIP_MAX};
@@ -153,7 +156,7 @@ fn finding_for(problem: &Problem, overview: &Overview, probes: &[Probe]) -> Opti
         "wrong-clock" if report.is_none() => return None,
         "wrong-clock" => Check::Clock,
         "no-majority" | "node-down" | "node-cut-off" | "damage" | "state-differs" => Check::Nodes,
-        "data-missing" | "node-crashes" => Check::Nodes,
+        "data-missing" | "node-crashes" | "link-down" => Check::Nodes,
         "disk-full" | "disk-fills-up" | "cluster-full" | "disk-unusable" => Check::DiskSpace,
         "keys-differ" | "keys-refused" | "keys-expire" => Check::Keys,
         "programs-stranded" => Check::Mounts,
@@ -181,19 +184,55 @@ pub fn clocks(probes: &[Probe]) -> Vec<Finding> {
     findings
 }
 
-/// Checks the round trip to the farthest node, and gives a hint if the leader is far. `None`: none was measured.
-pub fn round_trips(probes: &[Probe], overview: Option<&Overview>) -> Option<Finding> {
+/// Checks the round trip to the farthest node, and names each far machine that slows down changes.
+pub fn round_trips(probes: &[Probe], overview: Option<&Overview>) -> Vec<Finding> {
     let measured = responding(probes).filter_map(|(probe, status)| Some((status.node, probe.round_trip?)));
     let round_trips: BTreeMap<NodeId, Duration> = measured.collect();
-    let (farthest, longest) = round_trips.iter().max_by_key(|(_, time)| **time)?;
-    let mut found = format!("{:.1} ms to node {farthest}, the farthest", longest.as_secs_f64() * 1e3);
-    if let Some(node) = overview.and_then(|overview| nearer_leader(&overview.nodes, &round_trips)) {
-        found += &format!("; changes from here would be faster after `keelfs member lead {node}`");
+    let mut findings = Vec::new();
+    if let Some(overview) = overview {
+        findings.extend(far_leader(&overview.nodes, &round_trips));
+        findings.extend(overview.nodes.iter().flat_map(|node| far_readers(&node.report, &overview.clients)));
     }
+    // A good finding would seem to contradict the others.
+    let is_shown = |finding: &Finding| finding.needs_change() || findings.is_empty();
+    let farthest = farthest_node(&round_trips).filter(is_shown);
+    findings.extend(farthest);
+    findings
+}
 
+/// `None`: no round trip was measured.
+fn farthest_node(round_trips: &BTreeMap<NodeId, Duration>) -> Option<Finding> {
+    let (farthest, longest) = round_trips.iter().max_by_key(|(_, time)| **time)?;
+    let found = format!("{:.1} ms to node {farthest}, the farthest", longest.as_secs_f64() * 1e3);
     let advice = format!("keelfs is made for up to {ROUND_TRIP_MAX:?}: use nearer nodes, or a better network");
     // A measurement also contains the time that the two machines take.
     Some(Check::RoundTrips.good_if(*longest <= ROUND_TRIP_MAX + NEAR_TIME, found, &advice))
+}
+
+fn far_leader(members: &[Member], round_trips: &BTreeMap<NodeId, Duration>) -> Option<Finding> {
+    let nearer = nearer_leader(members, round_trips)?;
+    let leader = &members.iter().find(|member| member.report.role == "leader")?.report;
+    let distance_ms = round_trips.get(&leader.id)?.as_millis();
+    let found = format!("{} leads from {distance_ms} ms away, which slows down each change from here", leader.label());
+    Some(Check::RoundTrips.bad(found, format!("a majority is nearer, so run `keelfs member lead {nearer}`")))
+}
+
+/// The findings for this node, and for its farthest client, if each change waits for them.
+fn far_readers(node: &NodeReport, clients: &[ClientReport]) -> Vec<Finding> {
+    let finding = |reader: String, delay_ms| {
+        let found = format!("each change waits {delay_ms} ms longer for {reader}, which is far, and keeps reading");
+        let advice = "if its programs may see data that is a moment old, mount there with `consistency=local`, and \
+                      without `notify`. Otherwise move them nearer (docs/sites.md)";
+        Check::RoundTrips.bad(found, advice)
+    };
+    let ReadersReport { node_delay_ms, client_delay_ms, client_session } = node.far_readers;
+    let client = match clients.iter().find(|client| Some(client.session) == client_session) {
+        Some(client) => format!("{} on {}", client.purpose, client.machine),
+        None => format!("a client of {}", node.label()),
+    };
+    let of_node = node_delay_ms.map(|delay_ms| finding(node.label(), delay_ms));
+    let of_client = client_delay_ms.map(|delay_ms| finding(client, delay_ms));
+    of_node.into_iter().chain(of_client).collect()
 }
 
 /// The nearest node that could lead, if a majority is much nearer to this machine than the leader is.
@@ -235,7 +274,7 @@ mod tests {
     use crate::monitor::health::tests::report;
 
     /// The advice for three voters at these distances in milliseconds, of which node 1 leads.
-    fn advice(distances: [u64; 3], unready: NodeId) -> Option<NodeId> {
+    fn advice(distances: [u64; 3], unready: NodeId) -> Option<String> {
         let members = [1, 2, 3].map(|node| Member {
             report: report(node, if node == 1 { "Leader" } else { "Follower" }, 3),
             name: String::new(),
@@ -243,14 +282,34 @@ mod tests {
             unready: node == unready,
             rates: None,
         });
-        nearer_leader(&members, &(1..).zip(distances.map(Duration::from_millis)).collect())
+        far_leader(&members, &(1..).zip(distances.map(Duration::from_millis)).collect())?.change
     }
 
     #[test]
     fn another_leader_is_advised_only_if_a_ready_majority_is_much_nearer() {
-        assert_eq!(advice([80, 1, 0], 0), Some(3));
+        assert!(advice([80, 1, 0], 0).unwrap().ends_with("`keelfs member lead 3`"));
         assert_eq!(advice([80, 1, 0], 2), None, "node 2 is not ready");
         assert_eq!(advice([80, 80, 0], 0), None, "this machine is the far one");
         assert_eq!(advice([5, 1, 0], 0), None, "one site");
+    }
+
+    #[test]
+    fn a_far_reader_is_named_with_the_remedy() {
+        let mount = ClientReport {
+            session: 12,
+            machine: "web".into(),
+            purpose: "mount /srv".into(),
+            release: None,
+            options: None,
+            rates: Default::default(),
+        };
+        let found =
+            |metrics| far_readers(&report(3, "Follower", 3).with_metrics(metrics), std::slice::from_ref(&mount));
+        assert_eq!(found("keelfs_far_node_delay_seconds 0.0\nkeelfs_far_client_delay_seconds 0.0"), []);
+        let of_node = found("keelfs_far_node_delay_seconds 0.08").remove(0);
+        assert!(of_node.found.contains("80 ms longer for node 3"), "{of_node:?}");
+        assert!(of_node.change.unwrap().contains("consistency=local"));
+        let of_client = found("keelfs_far_client_delay_seconds 0.04\nkeelfs_far_client_session 12").remove(0);
+        assert!(of_client.found.contains("40 ms longer for mount /srv on web"), "{of_client:?}");
     }
 }

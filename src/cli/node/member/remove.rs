@@ -97,10 +97,10 @@ async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) 
     let was_member = roster.as_ref().is_some_and(|roster| roster.nodes.contains_key(&node));
     let all: Vec<String> = [&node].into_iter().chain(&others).map(NodeId::to_string).collect();
     let what = format!("remove node {}", all.join(", "));
-    // Without a roster, the storage cannot be checked, and only the leader's own checks apply.
+    // Without a roster, the remaining nodes cannot be checked, and only the leader's own checks apply.
     if let Some(mut remaining) = roster {
         remaining.nodes.retain(|id, _| *id != node && !others.contains(id));
-        check_storage(remote, &remaining).await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
+        check_remaining(remote, &remaining).await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
     }
 
     let change =
@@ -114,19 +114,19 @@ async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) 
     if is_removed { Ok(()) } else { Err(error) }
 }
 
-/// Fails if a storage fault makes it unsafe to shrink the cluster to the `remaining` members.
+/// Fails if a storage fault or a link makes it unsafe to shrink the cluster to the `remaining` members.
 ///
 /// A node with a *storage fault* cannot use its disk, or lacks a file that it needs to start again. Such a node may
-/// still respond, so the leader, which does not know of the fault, counts it for the remaining majority. This check
-/// fills only that gap: if no remaining voter has a storage fault, the decision is left to the leader.
-async fn check_storage(remote: &Remote, remaining: &Roster) -> Result<(), String> {
+/// still respond, so the leader, which does not know of the fault, counts it for the remaining majority. Nor does the
+/// leader know the links between other nodes. This check fills only these gaps, and leaves the rest to the leader.
+async fn check_remaining(remote: &Remote, remaining: &Roster) -> Result<(), String> {
     let reports = remote.reports(remaining).await;
     let readiness = Readiness::of(&reports, remaining);
     // `readiness` divides the voters into those on which a majority can rely, and the `unready` ones. A learner is in
     // neither group, so its storage fault does not count.
     let has_faulty_voter =
         reports.iter().any(|report| report.has_storage_fault() && readiness.unready.contains_key(&report.id));
-    if has_faulty_voter && !readiness.has_majority() {
+    if (has_faulty_voter || readiness.lacks_link()) && !readiness.has_majority() {
         return Err(format!("no majority of the remaining nodes is ready{}", readiness.faults()));
     }
     Ok(())

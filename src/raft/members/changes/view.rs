@@ -9,7 +9,7 @@ use crate::members::catching_up::{BEHIND_BYTES, CLOSE_BYTES};
 use crate::members::disks::Disks;
 use crate::members::progress::{lacking_bytes, lag, responding};
 use crate::members::voters::Voters;
-use keelfs_fs::State;
+use keelfs_fs::{LogIndex, State};
 use keelfs_log::Log;
 use keelfs_net::NodeId;
 use keelfs_protocol::Member;
@@ -54,14 +54,22 @@ pub struct MembershipView {
 }
 
 impl MembershipView {
-    /// Collect the facts. A member counts as responding if its last response is at most `within` old.
-    pub fn new(metrics: &RaftMetrics<Types>, state: &State, log: &Log, disks: &Disks, within: Duration) -> Self {
+    /// Collect the facts. A member counts as responding if its last response is at most `within` old. It
+    /// counts as behind if it lacks the entry `due`.
+    pub fn new(
+        metrics: &RaftMetrics<Types>,
+        state: &State,
+        log: &Log,
+        disks: &Disks,
+        within: Duration,
+        due: LogIndex,
+    ) -> Self {
         let membership = &metrics.membership_config;
         let nodes: BTreeMap<_, _> = membership.nodes().map(|(node, member)| (*node, member.clone())).collect();
         let is_applied = membership.log_id().is_none_or(|entry| entry.index <= state.applied().0);
         let responding = responding(metrics, within);
         let lacking_bytes = lacking_bytes(metrics, log, state.applied());
-        let is_ready = |node: &NodeId| disks.has_space(*node) && !is_far_behind(metrics, &lacking_bytes, *node);
+        let is_ready = |node: &NodeId| disks.has_space(*node) && !is_far_behind(metrics, &lacking_bytes, due, *node);
         MembershipView {
             own: metrics.id,
             voters: Voters::of(membership),
@@ -98,8 +106,13 @@ impl MembershipView {
     }
 }
 
-/// Whether a member needs a Raft snapshot, or lacks many entries or many bytes.
-fn is_far_behind(metrics: &RaftMetrics<Types>, lacking_bytes: &BTreeMap<NodeId, u64>, node: NodeId) -> bool {
+/// Whether a member needs a Raft snapshot, or lacks many entries, many bytes, or the entry `due`.
+fn is_far_behind(
+    metrics: &RaftMetrics<Types>,
+    lacking_bytes: &BTreeMap<NodeId, u64>,
+    due: LogIndex,
+    node: NodeId,
+) -> bool {
     let last = metrics.last_log_index.unwrap_or(0);
     // A member of unknown progress counts as lacking all entries. A lag counts this node's entries, so it is at most
     // `last`.
@@ -108,5 +121,5 @@ fn is_far_behind(metrics: &RaftMetrics<Types>, lacking_bytes: &BTreeMap<NodeId, 
     // The member lacks entries that this node has purged, and can no longer send.
     let needs_snapshot = metrics.purged.is_some_and(|purged| purged.index > last_on_member);
     let lacks_many_bytes = lacking_bytes.get(&node).is_some_and(|bytes| *bytes >= BEHIND_BYTES);
-    needs_snapshot || lag >= BEHIND_ENTRIES || lacks_many_bytes
+    needs_snapshot || lag >= BEHIND_ENTRIES || lacks_many_bytes || last_on_member < due.0
 }

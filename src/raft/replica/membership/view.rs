@@ -45,7 +45,8 @@ impl Replica {
 
     /// This node's view now. The members that have responded within this time count as alive.
     pub(crate) fn view(&self, within: Duration) -> MembershipView {
-        MembershipView::new(&self.parts.metrics.now(), &self.state(), &self.parts.log, &self.parts.disks, within)
+        let due = self.parts.recent_commits.due(Instant::now());
+        MembershipView::new(&self.parts.metrics.now(), &self.state(), &self.parts.log, &self.parts.disks, within, due)
     }
 
     /// The membership as this node knows it. Only a leader knows how far each member lags, and whether it responds.

@@ -11,7 +11,7 @@ use crate::members::disks::{Decision, SILENT_AFTER, TransferAttempt};
 use crate::members::progress;
 use crate::members::voters::Voters;
 use crate::parts::Parts;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How often the reserve is checked while entries arrive. An idle node checks it every [`INTERVAL`].
 const RESERVE_INTERVAL: Duration = Duration::from_millis(50);
@@ -38,14 +38,20 @@ impl Housekeeping {
         last.is_space_short = self.parts.disks.is_nearly_full();
     }
 
-    /// Record for the status how many bytes each member has to catch up. Only a leader knows that.
+    /// Record for the status how many bytes each member has to catch up, and what is committed by now. Only a leader
+    /// knows that.
     pub(super) fn record_lags(&self) {
-        let Parts { own, log, disks, published, catching_up, .. } = &*self.parts;
+        let Parts { own, log, disks, published, catching_up, recent_commits, .. } = &*self.parts;
         let metrics = self.parts.metrics.now();
         let mut lags = progress::lacking_bytes(&metrics, log, published.applied());
         // Leave out the members that are full, or have not reported their space lately: they are not catching up.
         lags.retain(|node, _| disks.has_space(*node));
         catching_up.record_lags(*own, &lags);
+        if metrics.state.is_leader() {
+            recent_commits.record(published.applied(), Instant::now());
+        } else {
+            recent_commits.forget();
+        }
     }
 
     /// A leader with a full disk transfers leadership to a node with space.

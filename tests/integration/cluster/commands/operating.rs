@@ -63,7 +63,7 @@ fn a_removal_prints_how_many_more_nodes_may_fail() {
     });
     let removed = ask(&["member", "remove", "3"]);
     let expected =
-        "voters left: 3, of which none may fail; node 4 does not respond: start it, or if it is lost, replace it";
+        "voters left: 3, of which none may fail; node 4 does not respond: wait if it reboots, or else start it";
     assert!(removed.stdout.contains(expected), "{}", removed.stdout);
 }
 

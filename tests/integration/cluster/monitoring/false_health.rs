@@ -27,3 +27,8 @@ fn a_hanging_mount_is_reported_and_the_remedy_frees_its_programs() {
 fn a_killed_mount_of_a_trial_cluster_is_reported() {
     script(&Cluster::start(1, [1]), include_str!("false_health/trial.sh"));
 }
+
+#[test]
+fn links_that_drop_large_packets_leave_no_spare() {
+    script(&Cluster::start(1, []), include_str!("false_health/links.sh"));
+}

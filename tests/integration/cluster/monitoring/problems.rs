@@ -108,6 +108,7 @@ fn the_problems_of_nodes_have_the_thresholds_of_their_alerts() {
     let stop = |node: &mut NodeReport, responds| node.error = (responds == 0).then(String::new);
     agrees("KeelfsMemberDown", "== 0", [1, 0], stop);
     agrees("KeelfsNoFailureTolerated", "== 0", [1, 0], stop);
+    agrees("KeelfsLinkDown", ">= 8", [7, 8], metric("keelfs_link_down_seconds{member=\"2\"}"));
     agrees("KeelfsMemberLags", ">= 5000", [4999, 5000], |node, lag| node.lag = Some(lag));
     agrees("KeelfsDiskFillsUp", "< 0.1", [100, 99], |node, free| set_disk(node, free * GIB, 1000 * GIB));
     agrees("KeelfsDiskFillsUp", "< 200 * 2^30", [200, 199], |node, free| set_disk(node, free * GIB, 9000 * GIB));
