@@ -102,10 +102,15 @@ fn of_crashes(report: &NodeReport) -> Option<Problem> {
 fn advice_for_absence(report: &NodeReport, roster: &Roster) -> String {
     // `becomes` is the role that a learner gets when it has caught up. `Instead(id)` is the vote of the node `id`.
     let is_successor = |entry: &RosterEntry| !entry.voter && entry.member.becomes == TargetRole::Instead(report.id);
+    let answers_leader = roster.nodes.get(&report.id).is_some_and(|entry| entry.answers == Some(true));
     match roster.nodes.iter().find(|(_, entry)| is_successor(entry)) {
         Some((new, _)) => format!("node {new} replaces it, once that has caught up"),
         None if is_trial(report) => {
             format!("start it again, in a trial cluster with `keelfs cluster restart {}`", report.id)
+        }
+        None if answers_leader => {
+            "the leader still reaches it. If this lasts, check the route and the firewall between this machine and it"
+                .into()
         }
         None if report.may_be_rebooting() => {
             "if its machine reboots, wait. Otherwise start its machine, or run `keelfs doctor` there".into()

@@ -135,9 +135,13 @@ fn fault_of(report: Option<&NodeReport>, entry: &RosterEntry) -> Option<&'static
     // A voter must respond both to the leader and to this client. `answers` is `None` if the roster is not the
     // leader's, and then only the report counts.
     let is_cut_off_from_leader = entry.answers == Some(false);
+    let responds_here = report.is_some_and(NodeReport::responds);
     let fault = match report {
+        _ if !responds_here && entry.answers == Some(true) => {
+            "does not respond to this machine, but to the leader: if this lasts, check that link"
+        }
         Some(report) if report.may_be_rebooting() => "does not respond: wait if it reboots, or else start it",
-        _ if !report.is_some_and(NodeReport::responds) => "does not respond: start it, or if it is lost, replace it",
+        _ if !responds_here => "does not respond: start it, or if it is lost, replace it",
         _ if is_cut_off_from_leader => "does not respond to the leader: if this lasts, see `keelfs status`",
         Some(report) if report.shutting_down => "is shutting down: wait until its machine is back",
         Some(report) if report.disk_hangs => "has a disk that hangs: check that disk",

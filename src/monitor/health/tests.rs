@@ -148,17 +148,18 @@ fn a_link_that_was_not_probed_yet_causes_no_alarm_but_keeps_the_leader() {
 
 #[test]
 fn a_node_that_is_down_causes_no_warning_about_links_and_is_replaced_only_later() {
-    let advice_after = |seconds| {
-        let mut reports = reports();
+    let advice = |seconds, answers_leader| {
+        let (mut reports, mut roster) = (reports(), roster(1..=5));
         reports[1].link_down_seconds.insert(3, 60);
-        reports[2] = NodeReport { down_seconds: Some(seconds), ..down(3) };
-        reports[2].host = "keel3:7700".into();
-        let found = problems(&reports, &roster(1..=5));
+        reports[2] = NodeReport { down_seconds: Some(seconds), host: "keel3:7700".into(), ..down(3) };
+        roster.nodes.get_mut(&3).unwrap().answers = Some(answers_leader);
+        let found = problems(&reports, &roster);
         assert_eq!(found.len(), 1, "{found:?}");
-        [found[0].advice.clone(), Readiness::of(&reports, &roster(1..=5)).faults()]
+        [found[0].advice.clone(), Readiness::of(&reports, &roster).faults()]
     };
-    assert!(advice_after(90).iter().all(|advice| advice.contains("reboots") && !advice.contains("replace")));
-    assert!(advice_after(600).iter().all(|advice| advice.contains("replace it")));
+    assert!(advice(0, true).iter().all(|advice| advice.contains("this machine")));
+    assert!(advice(90, false).iter().all(|advice| advice.contains("reboots") && !advice.contains("replace")));
+    assert!(advice(600, false).iter().all(|advice| advice.contains("replace it")));
 }
 
 #[test]
