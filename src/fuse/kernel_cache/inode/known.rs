@@ -53,8 +53,8 @@ pub struct Size {
     /// Set while the [refresher](crate::kernel_cache::refresher), a thread of the mount, requests the attributes in
     /// order to lower the kernel's size. The mount replies to the refresher with the attributes in this field.
     pub refreshing: Option<Attributes>,
-    /// A notification that raises the size is being sent.
-    pub is_extending: bool,
+    /// A notification that raises the size to this is being sent. 0: there is none.
+    pub extending_to: u64,
     /// The number of running truncations and allocations that may extend the file. During such a request, the kernel
     /// discards all other replies.
     pub(super) resizes: u32,

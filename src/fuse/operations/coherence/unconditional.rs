@@ -55,10 +55,11 @@ impl Call {
     pub async fn prepare_truncation_reply(&self, changed: &Attributes) {
         let inodes = self.inodes();
         let deadline = Instant::now() + EXTEND_TIME;
-        // A notification that is raising the size must finish first, or it would raise the size again after the
-        // truncation. Poll for its end instead of taking the update lock: the lock's holder may wait until pages are
-        // written back, and the kernel writes none back during a truncation.
-        while inodes.note_attributes_then(changed, |inode| inode.size.is_extending) && Instant::now() < deadline {
+        // A notification of a larger size must finish first, or it would raise the size again after the truncation.
+        // Poll for its end instead of taking the update lock: the lock's holder may wait until pages are written back,
+        // and the kernel writes none back during a truncation.
+        let may_be_undone = || inodes.note_attributes_then(changed, |inode| inode.size.extending_to > changed.size);
+        while may_be_undone() && Instant::now() < deadline {
             sleep(POLL_PAUSE).await;
         }
         inodes.note_attributes_then(changed, |inode| inode.note_truncation(changed, self.tid));

@@ -119,13 +119,13 @@ fn notify(mounted: &Mounted, ino: Ino, update: Update, caller: Caller) {
         readers.unwrap_or_default().wait();
     }
 
-    // Raise the size, but not beyond the newest one: the file may have been truncated meanwhile. A truncation that
-    // completes from now on waits until `is_extending` is cleared.
-    let extend_to = inodes.and_then(ino, |inode| {
-        inode.size.is_extending = update.extend_to.is_some();
-        update.extend_to.map(|size| size.min(inode.newest.size))
+    // Raise the size, but not beyond the newest one: the file may have been truncated meanwhile. A truncation to a
+    // smaller size that completes from now on waits until `extending_to` is cleared.
+    let extending_to = inodes.with(ino, |inode| {
+        inode.size.extending_to = update.extend_to.map_or(0, |size| size.min(inode.newest.size));
+        inode.size.extending_to
     });
-    let min_size = extend_to.unwrap_or(0);
+    let min_size = extending_to.unwrap_or(0);
     if min_size > 0 {
         notifier.extend(ino, min_size);
     }
@@ -135,7 +135,7 @@ fn notify(mounted: &Mounted, ino: Ino, update: Update, caller: Caller) {
     // have run out during the steps above. So record the notifications again. The kernel's size is now at least
     // `min_size`.
     inodes.with(ino, |inode| {
-        inode.size.is_extending = false;
+        inode.size.extending_to = 0;
         inode.note_invalidation(min_size, caller);
     });
 }

@@ -4,12 +4,15 @@ import itertools
 import os
 import time
 from contextlib import suppress
+from pathlib import Path
 
 from kernel import HIDDEN_THREAD, STRANGER
 from scene import LATE_TIME, PROCESS_TIME, SETTLE_TIME, has_passed, play, until
 
 # A slow round proves nothing about a short time.
 ROUNDS = 10
+# As in src/fuse/operations/coherence/unconditional.rs.
+EXTEND_TIME = 0.2
 
 
 def append(scene):
@@ -248,3 +251,25 @@ def only_the_writes_of_others_drop_pages_in_the_background(scene, kernel):
     assert "drop pages" not in kernel.take_notifications(scene.file)
     append(scene)
     until(lambda: "drop pages" in kernel.take_notifications(scene.file))
+
+
+@play
+def a_truncation_waits_only_for_the_notification_of_a_larger_size(scene, kernel):
+    locked_page = Path("locked-page")
+    kernel.open(scene.file)
+
+    def waits(growth):
+        append(scene)
+        size = scene.path.stat().st_size
+        locked_page.touch()
+        request = kernel.send_getattr(scene.file)
+        until(lambda: f"extend to {size}" in kernel.take_notifications(scene.file))
+        begun = time.monotonic()
+        kernel.reply(kernel.send_truncate(scene.file, size + growth))
+        has_waited = has_passed(EXTEND_TIME, begun)
+        locked_page.unlink()
+        kernel.reply(request)
+        return has_waited
+
+    assert waits(growth=-1)
+    until(lambda: not waits(growth=1))
