@@ -88,7 +88,7 @@ pub struct Renewal {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseCost {
-    /// How long the request has waited at the node. The rest of the client's wait was the round trip.
+    /// How long the request has waited at the node. Only clients of 0.11.0 use this, to measure their distance.
     pub held: Duration,
     /// How long the node's own leases have delayed changes, since the start of its process. This counts too, because a
     /// client's lease makes its node keep a lease.

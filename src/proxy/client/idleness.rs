@@ -6,13 +6,15 @@
 //!
 //! * Within one site, a change waits less than a millisecond. The client keeps its cache until it has been idle for
 //!   seconds, and many changes have waited for it.
-//! * If the client or its node is far away, each change waits for a long round trip. If that takes 80 ms, the
-//!   client gives the lease back after two changes.
-//! * But a far client can be in [steady use](STEADY_TIME), as by a web server. Filling its cache again and again would
-//!   make it very slow, so it keeps the lease through short pauses.
+//! * If the client's node is far away, each change waits for a long round trip. If that takes 80 ms, the client gives
+//!   the lease back after two changes. It fills its cache again from that node, which is cheap.
+//! * But such a client can be in [steady use](STEADY_TIME), as by a web server. Filling its cache again and again would
+//!   make it slow, so it keeps the lease through short pauses.
+//!
+//! Decision: the distance between the client and its node does not count. A far client needs several long round trips
+//! for each file that it has forgotten, which is far more than the writers would gain.
 
-use keelfs_base::round_trip::RoundTrips;
-use keelfs_base::timing::{NEAR_TIME, UNUSED_LEASE_COST_MAX};
+use keelfs_base::timing::UNUSED_LEASE_COST_MAX;
 use keelfs_protocol::{Invalidation, LeaseCost};
 use std::time::{Duration, Instant};
 
@@ -32,8 +34,6 @@ pub(super) struct Idleness {
     /// The first use after the last pause of `PAUSE_TIME`. That use may belong to an earlier lease.
     in_use_since: Instant,
     invalidations: u32,
-    /// The round trips between this client and its node.
-    to_node: RoundTrips,
     /// How long the node's own leases have delayed changes so far: the newest [`LeaseCost::node_total`]. A client's
     /// lease makes its node keep a lease too, so the growth of this total counts as a cost of the client's lease.
     node_total: Duration,
@@ -46,7 +46,6 @@ impl Idleness {
             last_use: now,
             in_use_since: now,
             invalidations: 0,
-            to_node: RoundTrips::default(),
             node_total: Duration::ZERO,
             node_total_at_last_use: None,
         }
@@ -58,15 +57,13 @@ impl Idleness {
         *self = Idleness { in_use_since: self.in_use_since, ..Idleness::new(now) };
     }
 
-    /// Record the node's response to a renewal. `waited` is the time from the request to this response. The node has
-    /// `held` the request for a part of that time, and the rest was the round trip.
-    pub(super) fn record_renewal(&mut self, invalidation: &Invalidation, cost: Option<LeaseCost>, waited: Duration) {
+    /// Record the node's response to a renewal.
+    pub(super) fn record_renewal(&mut self, invalidation: &Invalidation, cost: Option<LeaseCost>) {
         let only_extends_lease = invalidation.objects.as_ref().is_some_and(Vec::is_empty);
         if !only_extends_lease {
             self.invalidations += 1;
         }
-        if let Some(LeaseCost { held, node_total }) = cost {
-            self.to_node.record(waited.saturating_sub(held));
+        if let Some(LeaseCost { node_total, .. }) = cost {
             self.node_total = node_total;
             self.node_total_at_last_use.get_or_insert(node_total);
         }
@@ -89,11 +86,9 @@ impl Idleness {
         idle_for >= idle_time_max || is_too_costly
     }
 
-    /// How long changes have waited since the last use because this client or its node is far away.
+    /// How long changes have waited since the last use because this client's node is far away.
     fn cost_of_distance(&self) -> Duration {
-        let of_node = self.node_total.saturating_sub(self.node_total_at_last_use.unwrap_or_default());
-        let round_trip = self.to_node.shortest().filter(|time| *time > NEAR_TIME).unwrap_or_default();
-        of_node.saturating_add(round_trip * self.invalidations)
+        self.node_total.saturating_sub(self.node_total_at_last_use.unwrap_or_default())
     }
 }
 
@@ -102,15 +97,14 @@ mod tests {
     use super::*;
 
     /// A client begins a lease at `start`, and then is idle. Returns after how many changes, 10 ms apart, the client
-    /// gives the lease back. Each change waits `node_delay` for the client's node, which is `round_trip` away from the
-    /// client. Both are milliseconds.
-    fn changes_until_return(idleness: &mut Idleness, start: Instant, round_trip: u64, node_delay: u64) -> u64 {
+    /// gives the lease back. Each change waits `node_delay` milliseconds for the client's node.
+    fn changes_until_return(idleness: &mut Idleness, start: Instant, node_delay: u64) -> u64 {
         idleness.begin_lease(start);
         let held = Duration::from_millis(100);
         let everything = Invalidation { through: 0, objects: None };
         for change in 0.. {
             let cost = LeaseCost { held, node_total: Duration::from_millis(5000 + change * node_delay) };
-            idleness.record_renewal(&everything, Some(cost), held + Duration::from_millis(round_trip));
+            idleness.record_renewal(&everything, Some(cost));
             if change == 0 {
                 idleness.record_use(start);
             }
@@ -121,26 +115,24 @@ mod tests {
         unreachable!()
     }
 
-    /// The same for each lease of a client 80 ms away, which needs a lease at each of these milliseconds.
+    /// The same for each lease of a client whose node is 80 ms away. It needs a lease at these milliseconds.
     fn changes_until_far_returns<const N: usize>(uses: [u64; N]) -> [u64; N] {
         let start = Instant::now();
         let mut idleness = Idleness::new(start);
-        uses.map(|millis| changes_until_return(&mut idleness, start + Duration::from_millis(millis), 80, 0))
+        uses.map(|millis| changes_until_return(&mut idleness, start + Duration::from_millis(millis), 80))
     }
 
     #[test]
-    fn the_farther_a_client_is_the_sooner_it_returns_an_unused_lease() {
+    fn the_farther_its_node_is_the_sooner_a_client_returns_an_unused_lease() {
         let start = Instant::now();
-        let changes =
-            |round_trip, node_delay| changes_until_return(&mut Idleness::new(start), start, round_trip, node_delay);
-        assert_eq!(changes(1, 0), 1000, "one site: ten seconds");
-        assert_eq!(changes(1, 80), 2, "a far node");
-        assert_eq!(changes(80, 0), 2, "a far client");
-        assert_eq!(changes(15, 0), 10);
+        let changes = |node_delay| changes_until_return(&mut Idleness::new(start), start, node_delay);
+        assert_eq!(changes(0), 1000, "one site: ten seconds");
+        assert_eq!(changes(15), 10);
+        assert_eq!(changes(80), 2);
     }
 
     #[test]
-    fn a_far_client_in_steady_use_keeps_its_lease_through_short_pauses() {
+    fn a_client_in_steady_use_keeps_its_lease_through_short_pauses() {
         assert_eq!(changes_until_far_returns([0, 1000, 2000, 12_000, 22_000]), [2, 2, 200, 2, 2]);
     }
 

@@ -94,7 +94,7 @@ async fn renew_while_needed(
             Ok(_) | Err(_) => return LeaseEnd::NotRenewed,
         };
         // A lease delays the changes of other clients. `idleness` adds up that cost since the cache was last used.
-        idleness.record_renewal(&renewal.invalidation, cost, sent.elapsed());
+        idleness.record_renewal(&renewal.invalidation, cost);
         if cache.apply_renewal(node, &renewal, sent, kind) == LeaseStatus::Abandoned {
             return LeaseEnd::Abandoned;
         }
