@@ -4,6 +4,7 @@
 //! heartbeat cannot wait that long. So the [`Resolver`] answers from a cache. For example, it returns the last known
 //! address of `keel1` at once, and starts a new lookup in the background if the last one is 10 s old.
 
+use super::dial;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -134,7 +135,10 @@ impl NodeAddress {
         match self {
             // A node with an IP address listens at exactly that address, of whichever kind, and needs no further ones.
             NodeAddress::At(_) => false,
-            NodeAddress::Named { .. } => has_keys || self.looked_up().await.is_ok_and(|address| address.is_ipv6()),
+            NodeAddress::Named { .. } => {
+                let has_only_ipv6 = |main| dial::all_addresses(main).iter().all(SocketAddr::is_ipv6);
+                has_keys || self.looked_up().await.is_ok_and(has_only_ipv6)
+            }
         }
     }
 
@@ -156,7 +160,8 @@ impl NodeAddress {
         name.eq_ignore_ascii_case(&self.host()) || name.eq_ignore_ascii_case(&self.to_string())
     }
 
-    /// Resolve the current IP address. This blocks, for some seconds if DNS does not respond.
+    /// Resolve the current IP address. This blocks, for some seconds if DNS does not respond. If the name has several
+    /// addresses, a link to the returned one tries them all.
     pub fn resolve_blocking(&self) -> Result<SocketAddr, LookupError> {
         let (host, port) = match self {
             NodeAddress::At(address) => return Ok(*address),
@@ -164,9 +169,7 @@ impl NodeAddress {
         };
         let failed = |why: String| LookupError { host: host.clone(), why };
         let found = (host.as_str(), port).to_socket_addrs().map_err(|e| failed(reason(&e)))?;
-        // Prefer IPv4 (`false` sorts first). A name may have an address of each kind, while its node listens only on
-        // IPv4. For example, the node `localhost` listens at 127.0.0.1, and not at ::1.
-        found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| failed("no address found".into()))
+        dial::record(&self.to_string(), found.as_slice()).ok_or_else(|| failed("no address found".into()))
     }
 
     /// Like [`resolve_blocking`](Self::resolve_blocking), but on another thread.

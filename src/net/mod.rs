@@ -41,6 +41,7 @@
 //!   accepted, because the thief could do serious damage even as a single node.
 
 mod address;
+mod dial;
 mod frame;
 pub mod gossip;
 mod handshake;
@@ -59,6 +60,7 @@ mod wire;
 mod writer;
 
 pub use address::{LookupError, NodeAddress, NodeList, Resolver};
+pub use dial::all_addresses;
 pub use frame::PROTOCOL;
 pub use identity::{AdmissionCheck, Caller, Identity, NodeId, Rejection, Start};
 pub use keys::{Keys, Limit, Role};

@@ -6,12 +6,13 @@
 //! 127.0.0.1, which lead each member to its own machine.
 
 use super::address::{LOOKUP_FAILED, NodeAddress};
+use super::dial::connect;
 use super::wire::listen;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
@@ -59,7 +60,7 @@ pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOn
 pub async fn reaches(address: &NodeAddress, token: Uuid) -> Result<(), String> {
     let attempt = async {
         let address = address.looked_up().await.map_err(|e| e.to_string())?;
-        let mut stream = TcpStream::connect(address).await.map_err(|e| e.to_string())?;
+        let mut stream = connect(address).await.map_err(|e| e.to_string())?;
         let mut received = [0; 16];
         let read = timeout(REACH_TIME / 2, stream.read_exact(&mut received)).await;
         let has_token = matches!(read, Ok(Ok(_))) && received == *token.as_bytes();

@@ -3,6 +3,7 @@
 //! Normally a connection is a TCP socket. A simulation runs a whole cluster on one thread, and replaces the network: it
 //! gives each server its own [`Listener`], and installs a [`Dialer`] for the outgoing connections of that thread.
 
+use super::dial::connect;
 use super::message::Purpose;
 use super::users::Users;
 use futures_util::FutureExt;
@@ -74,7 +75,7 @@ pub(super) fn dial(address: SocketAddr, purpose: Purpose) -> BoxFuture<'static, 
     let unacknowledged_max = if purpose == Purpose::Control { CONTROL_UNACKNOWLEDGED_MAX } else { UNACKNOWLEDGED_MAX };
     match DIALER.with_borrow(Clone::clone) {
         Some(dialer) => dialer.dial(address),
-        None => async move { configure(TcpStream::connect(address).await?, unacknowledged_max) }.boxed(),
+        None => async move { configure(connect(address).await?, unacknowledged_max) }.boxed(),
     }
 }
 

@@ -6,7 +6,7 @@
 
 use super::nodes::Nodes;
 use keelfs_fs as fs;
-use keelfs_net::{Identity, Keys, NodeId, Resolver, Start};
+use keelfs_net::{Identity, Keys, NodeId, Resolver, Start, all_addresses};
 use keelfs_protocol::links::Links;
 use keelfs_protocol::*;
 use parking_lot::Mutex;
@@ -120,9 +120,11 @@ impl Client {
         self.inner.links.own.keys.as_ref().and_then(Keys::limit).is_some()
     }
 
-    /// The addresses that this client tries, beginning with the preferred one.
+    /// The addresses that this client tries, beginning with the preferred one. A node whose name has several addresses
+    /// is listed with each.
     pub fn known_addresses(&self) -> Vec<SocketAddr> {
-        self.inner.nodes.lock().all()
+        let nodes = self.inner.nodes.lock().all();
+        nodes.into_iter().flat_map(all_addresses).collect()
     }
 
     /// The path of the directory that this client sees as its root: `/`, unless its certificate is scoped.
