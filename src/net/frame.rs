@@ -20,7 +20,7 @@
 //! The other end may be faulty or hostile, so a frame is read in two steps. [`read_prelude`] checks the lengths: a
 //! prelude that announces a body of 4 GiB is refused before any memory is allocated. [`Prelude::read_rest`] reads the
 //! header and the body, and verifies the checksums. Between the steps, a server can wait until it has space for the
-//! frame. A frame that has begun must end in time, so that a silent sender cannot hold memory.
+//! frame. A frame that has begun must keep moving, so that a silent sender cannot hold memory.
 
 use super::message::Message;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -44,10 +44,11 @@ const MAGIC_OF_CS733: [u8; 2] = *b"ER";
 const PRELUDE_BYTES: usize = 32;
 /// The bytes of the prelude that its first checksum covers.
 const CHECKED_BYTES: usize = 24;
-/// Minimum transfer rate of a frame that has begun, in bytes per second.
-const RATE_MIN: usize = 1 << 20;
-/// Time allowed for any frame, however small, because the network may stall. The time at [`RATE_MIN`] is added to it.
-const FRAME_TIME: Duration = UNACKNOWLEDGED_MAX;
+/// A frame that has begun must move by so many bytes, or end, within each [`STEP_TIME`]. That is 100 kbit/s, because
+/// many connections may share a slow link.
+const STEP_BYTES: usize = 256 << 10;
+/// This is long because the network may stall.
+const STEP_TIME: Duration = UNACKNOWLEDGED_MAX;
 
 /// The most frames that the writer of a connection takes from its queue at once.
 const BATCH_FRAMES_MAX: usize = 256;
@@ -144,8 +145,7 @@ pub(super) async fn read_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<
         }
         Ok(())
     };
-    // A prelude is so small that it counts as 0 bytes for the deadline.
-    within_deadline(0, rest).await?;
+    within_step_time(rest).await?;
     Prelude::parse(&bytes).map(Some)
 }
 
@@ -203,21 +203,32 @@ impl Prelude {
         Ok(self)
     }
 
+    /// The number of the call that the frame belongs to. No checksum has confirmed it yet.
+    pub(super) fn call(&self) -> u64 {
+        self.call
+    }
+
     /// Read and verify the header and the body that this prelude announces.
     pub(super) async fn read_rest(self, from: &mut (impl AsyncRead + Unpin)) -> Result<Frame> {
-        within_deadline(self.bytes(), async {
-            let header = read_bytes(from, self.header_bytes).await?;
-            if head_checksum(&self.checked, &header) != self.head_crc {
-                return Err(invalid("checksum mismatch in the header of a frame".into()));
-            }
-            let body = read_bytes(from, self.body_bytes).await?;
-            if crc32c::crc32c(&body) != self.body_crc {
-                return Err(invalid("checksum mismatch in the body of a frame".into()));
-            }
-            let message = Message { kind: self.kind, header, body };
-            Ok(Frame { direction: self.direction, call: self.call, message })
-        })
-        .await
+        self.read_rest_reporting(from, || {}).await
+    }
+
+    /// As [`Prelude::read_rest`], and call `on_bytes` whenever some bytes have arrived.
+    pub(super) async fn read_rest_reporting(
+        self,
+        from: &mut (impl AsyncRead + Unpin),
+        on_bytes: impl Fn(),
+    ) -> Result<Frame> {
+        let header = read_bytes(from, self.header_bytes, &on_bytes).await?;
+        if head_checksum(&self.checked, &header) != self.head_crc {
+            return Err(invalid("checksum mismatch in the header of a frame".into()));
+        }
+        let body = read_bytes(from, self.body_bytes, &on_bytes).await?;
+        if crc32c::crc32c(&body) != self.body_crc {
+            return Err(invalid("checksum mismatch in the body of a frame".into()));
+        }
+        let message = Message { kind: self.kind, header, body };
+        Ok(Frame { direction: self.direction, call: self.call, message })
     }
 }
 
@@ -234,18 +245,27 @@ pub(super) async fn read_first_frame(from: &mut (impl AsyncRead + Unpin), header
     prelude.read_rest(from).await
 }
 
-async fn expect_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<Prelude> {
+/// As [`read_prelude`]; an error if the other end closes the connection instead.
+pub(super) async fn expect_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<Prelude> {
     read_prelude(from).await?.ok_or_else(|| Error::new(ErrorKind::UnexpectedEof, "the other end closed the connection"))
 }
 
-async fn read_bytes(from: &mut (impl AsyncRead + Unpin), length: usize) -> Result<Bytes> {
+async fn read_bytes(from: &mut (impl AsyncRead + Unpin), length: usize, on_bytes: &impl Fn()) -> Result<Bytes> {
     let mut bytes = BytesMut::with_capacity(length);
     let mut limited = from.take(length as u64);
     while bytes.len() < length {
-        let received = limited.read_buf(&mut bytes).await?;
-        if received == 0 {
-            return Err(closed_within_frame());
-        }
+        let end_of_step = length.min(bytes.len() + STEP_BYTES);
+        let step = async {
+            while bytes.len() < end_of_step {
+                let received = limited.read_buf(&mut bytes).await?;
+                if received == 0 {
+                    return Err(closed_within_frame());
+                }
+                on_bytes();
+            }
+            Ok(())
+        };
+        within_step_time(step).await?;
     }
     Ok(bytes.freeze())
 }
@@ -261,12 +281,30 @@ pub(super) enum WriteDeadline {
 }
 
 impl WriteDeadline {
-    /// Await a write of this many bytes, with this kind of deadline.
-    async fn apply(self, bytes: usize, write: impl Future<Output = Result<()>>) -> Result<()> {
+    /// Await one step of a write, with this kind of deadline.
+    async fn apply(self, step: impl Future<Output = Result<()>>) -> Result<()> {
         match self {
-            WriteDeadline::None => write.await,
-            WriteDeadline::MinimumRate => within_deadline(bytes, write).await,
+            WriteDeadline::None => step.await,
+            WriteDeadline::MinimumRate => within_step_time(step).await,
         }
+    }
+
+    async fn write_all(self, write: &mut (impl AsyncWrite + Unpin), bytes: &mut impl Buf) -> Result<()> {
+        while bytes.has_remaining() {
+            let left_after_step = bytes.remaining().saturating_sub(STEP_BYTES);
+            let step = async {
+                // Each write offers all bytes, so that a fast connection needs few system calls.
+                while bytes.remaining() > left_after_step {
+                    let written = write.write_buf(bytes).await?;
+                    if written == 0 {
+                        return Err(ErrorKind::WriteZero.into());
+                    }
+                }
+                Ok(())
+            };
+            self.apply(step).await?;
+        }
+        Ok(())
     }
 }
 
@@ -297,16 +335,16 @@ pub(super) async fn write_frames(
             } else {
                 // Write the copied bytes and the large body together. This empties `copied`.
                 let mut pieces = (&mut copied).chain(frame.message.body);
-                deadline.apply(pieces.remaining(), write.write_all_buf(&mut pieces)).await?;
+                deadline.write_all(write, &mut pieces).await?;
             }
             if copied.len() >= BUFFER_FULL_BYTES {
-                deadline.apply(copied.len(), write.write_all_buf(&mut copied)).await?;
+                deadline.write_all(write, &mut copied).await?;
             }
         }
 
-        // Write the rest of the batch. The flush adds no bytes, so its deadline is that of a transfer of 0 bytes.
-        deadline.apply(copied.len(), write.write_all_buf(&mut copied)).await?;
-        deadline.apply(0, write.flush()).await?;
+        // Write the rest of the batch.
+        deadline.write_all(write, &mut copied).await?;
+        deadline.apply(write.flush()).await?;
         batch_permits.clear();
 
         if frames.is_empty() {
@@ -318,16 +356,16 @@ pub(super) async fn write_frames(
     }
 }
 
-/// Await a transfer of this many bytes. An error if it takes longer than [`FRAME_TIME`] plus the time for these bytes
-/// at the minimum rate.
-async fn within_deadline<T>(bytes: usize, transfer: impl Future<Output = Result<T>>) -> Result<T> {
+/// Await one step of a transfer. An error if it takes longer than [`STEP_TIME`].
+async fn within_step_time<T>(transfer: impl Future<Output = Result<T>>) -> Result<T> {
     // Most transfers end at once, and need no timer.
     let mut transfer = pin!(transfer);
     if let Some(result) = poll_immediate(&mut transfer).await {
         return result;
     }
-    let time = FRAME_TIME + Duration::from_secs((bytes / RATE_MIN) as u64);
-    tokio::time::timeout(time, transfer).await.map_err(|_| Error::new(ErrorKind::TimedOut, "a frame took too long"))?
+    tokio::time::timeout(STEP_TIME, transfer)
+        .await
+        .map_err(|_| Error::new(ErrorKind::TimedOut, "a frame took too long"))?
 }
 
 /// The length, or an error if it exceeds the limit.

@@ -15,6 +15,7 @@
 //! | `identity` | who a process is, and whether it may take part |
 //! | `lineage` | which cluster a recovered one replaces |
 //! | `address`, `reach` | node addresses, their lookup, and the test that members reach a new node |
+//! | `dial` | which of a name's IP addresses a connection uses |
 //! | `users` | which users of this machine may call without a certificate |
 //! | `wire`, `frame` | sockets, and how a message is laid out on them |
 //! | `keys`, `tls_error`, `tls` | certificates, and encryption with them |
@@ -28,10 +29,10 @@
 //!
 //! Decisions:
 //!
-//! * Lengths are checked against limits before memory is allocated, and a frame that has begun must end in time.
+//! * Lengths are checked against limits before memory is allocated, and a frame that has begun must keep moving.
 //! * The bytes in flight are bounded for each link, and for all clients together. A server reserves space for the
 //!   largest response that a request can get, and makes the response only when that space is free.
-//! * Every call has a deadline.
+//! * Every call has a deadline. It is postponed while a slow link delivers large responses (`link/arrivals.rs`).
 //! * This module does not know the members of the cluster. Its user supplies an [`AdmissionCheck`], which keeps out
 //!   nodes that were removed, or whose data directory has lost state.
 //! * A client that does not know the cluster id yet (the CLI) may connect without it. A node may not.

@@ -5,7 +5,7 @@
 //! [`ConnectionKind`]. Each function here makes one *try*: it sends a request once, and never repeats it.
 
 use crate::errors::{TryError, Unavailable};
-use crate::request::{Call, Request};
+use crate::request::{Call, LeasedRead, ReadFile, ReadView, Request};
 use crate::response::Response;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -15,13 +15,15 @@ use keelfs_net::{Identity, Link, Message, NetError, NodeId, Purpose};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// Larger bodies use a connection of their own, so that they do not delay small requests.
 const SMALL_BYTES: usize = 32 << 10;
-/// The most connections that are kept open. That is enough for all six kinds to each of 16 nodes.
-const LINKS_MAX: usize = 96;
+/// The slowest upload that gets enough time, in bytes per second: an eighth of a link of 2 Mbit/s.
+const UPLOAD_RATE_MIN: usize = 32 << 10;
+/// The most connections that are kept open. That is enough for all seven kinds to each of 16 nodes.
+const LINKS_MAX: usize = 112;
 
 /// Which of the connections to a node a request uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,8 +39,10 @@ pub enum ConnectionKind {
     Queue,
     /// For other requests with little data.
     Small,
-    /// For other requests with much data.
+    /// For other requests with much data, and for reading ahead.
     Bulk,
+    /// For large reads that a program waits for.
+    Download,
 }
 
 impl ConnectionKind {
@@ -46,6 +50,27 @@ impl ConnectionKind {
     pub fn of(body: &Bytes) -> ConnectionKind {
         if body.len() > SMALL_BYTES { ConnectionKind::Bulk } else { ConnectionKind::Small }
     }
+
+    /// As [`ConnectionKind::of`], but also by the size of the range that the request reads.
+    pub fn of_request(request: &Request, body: &Bytes) -> ConnectionKind {
+        match request {
+            Request::HolderRead(_) => ConnectionKind::of_request(&request.clone().without_holder().0, body),
+            Request::ReadFile(ReadFile { range, .. })
+            | Request::LeasedRead(LeasedRead { range, .. })
+            | Request::ReadView(ReadView { range, .. })
+                if range.length as usize > SMALL_BYTES =>
+            {
+                ConnectionKind::Download
+            }
+            _ => ConnectionKind::of(body),
+        }
+    }
+}
+
+/// How long a body of so many bytes may need to reach a majority. A client cannot see whether the body still moves,
+/// because the slow link may lie behind its node. So it adds this to the time limit of a try.
+pub fn upload_time(bytes: usize) -> Duration {
+    Duration::from_secs((bytes / UPLOAD_RATE_MIN) as u64)
 }
 
 /// Where a request goes.

@@ -45,6 +45,7 @@ pub use client::caller::Caller;
 pub use client::view::View;
 pub use client::{Client, NoAddress};
 pub use keelfs_base::uptime::since_boot;
+pub use keelfs_protocol::links::upload_time;
 pub use keelfs_protocol::{Capacity, Events, Failure, Freshness, Gap, Head, NodeStatus};
 pub use transaction::{InUse, Sender};
 

@@ -3,7 +3,8 @@
 //! A *call* is a request and the wait for its response. A connection carries many calls at once, and their responses
 //! arrive in any order. So each request has a number, which its response repeats. A call registers its number in
 //! [`PendingCalls`] before its request is sent, and waits as a [`QueuedCall`]. The wait ends with the response, at the
-//! deadline, or when the connection is lost. A call that is dropped removes its registration.
+//! deadline, which [`Arrivals`] can postpone, or when the connection is lost. A call that is dropped removes its
+//! registration.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -11,8 +12,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
-use tokio::time::timeout_at;
+use tokio::time::sleep_until;
 
+use super::arrivals::Arrivals;
 use crate::handshake;
 use crate::identity::AdmissionCheck;
 use crate::message::{KIND_REFUSED, KIND_REJECTED, Message, NetError};
@@ -23,10 +25,16 @@ pub(super) struct PendingCalls {
 }
 
 enum State {
-    /// Where to deliver each response, by call number.
-    Connected(HashMap<u64, oneshot::Sender<Message>>),
+    /// The calls by their numbers.
+    Connected(HashMap<u64, Registration>),
     /// The connection was lost, and all calls have ended.
     Lost { why: String },
+}
+
+struct Registration {
+    /// Where to deliver the response.
+    sender: oneshot::Sender<Message>,
+    queued: Instant,
 }
 
 impl PendingCalls {
@@ -38,10 +46,18 @@ impl PendingCalls {
     pub(super) fn add(&self, call: u64) -> Result<oneshot::Receiver<Message>, String> {
         let (sender, receiver) = oneshot::channel();
         match &mut *self.state.lock() {
-            State::Connected(calls) => calls.insert(call, sender),
+            State::Connected(calls) => calls.insert(call, Registration { sender, queued: Instant::now() }),
             State::Lost { why } => return Err(why.clone()),
         };
         Ok(receiver)
+    }
+
+    /// When the request of this call was queued. `None`: the call has ended.
+    pub(super) fn queued_at(&self, call: u64) -> Option<Instant> {
+        match &*self.state.lock() {
+            State::Connected(calls) => calls.get(&call).map(|registration| registration.queued),
+            State::Lost { .. } => None,
+        }
     }
 
     /// Hand a response to its caller, if the caller still waits.
@@ -56,7 +72,7 @@ impl PendingCalls {
     /// Forget a call, and return the sender of its response if the call was still registered.
     fn remove(&self, call: u64) -> Option<oneshot::Sender<Message>> {
         match &mut *self.state.lock() {
-            State::Connected(calls) => calls.remove(&call),
+            State::Connected(calls) => calls.remove(&call).map(|registration| registration.sender),
             State::Lost { .. } => None,
         }
     }
@@ -82,6 +98,7 @@ pub(super) struct QueuedCall {
     pub(super) number: u64,
     pub(super) response: oneshot::Receiver<Message>,
     pub(super) pending: Arc<PendingCalls>,
+    pub(super) arrivals: Arc<Arrivals>,
     /// Must be notified if the server rejects this node. `None`: the link was not made as one between nodes.
     pub(super) admission: Option<Arc<dyn AdmissionCheck>>,
     /// A link limits the total bytes of its unanswered requests. This request's bytes count until the call is dropped.
@@ -92,11 +109,17 @@ impl QueuedCall {
     /// Wait for the response. Two kinds of responses become errors: the server has *refused* this one message, or it
     /// has *rejected* this node, which may then never take part in the cluster.
     pub(super) async fn response(mut self, address: SocketAddr, deadline: Instant) -> Result<Message, NetError> {
-        let message = match timeout_at(deadline.into(), &mut self.response).await {
-            Err(_elapsed) => return Err(NetError::Timeout { address }),
-            Ok(Err(_sender_dropped)) => return Err(NetError::Broken { address, why: self.pending.failure() }),
-            Ok(Ok(message)) => message,
+        let time_limit = deadline.saturating_duration_since(Instant::now());
+        let timeout = async {
+            sleep_until(deadline.into()).await;
+            self.arrivals.until_quiet(time_limit).await;
         };
+        let received = tokio::select! {
+            biased;
+            received = &mut self.response => received,
+            () = timeout => return Err(NetError::Timeout { address }),
+        };
+        let message = received.map_err(|_sender_dropped| NetError::Broken { address, why: self.pending.failure() })?;
         let why = match message.kind {
             KIND_REFUSED => String::from_utf8_lossy(&message.header).into_owned(),
             KIND_REJECTED => {

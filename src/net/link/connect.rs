@@ -56,7 +56,7 @@ impl LinkState {
     async fn connect(&self) -> Result<Connection, NetError> {
         let address = self.address;
         match tokio::time::timeout(CONNECT_TIME, self.connect_and_shake_hands()).await {
-            Ok(Ok((wire, certificate))) => Ok(Connection::run(wire, certificate)),
+            Ok(Ok((wire, certificate))) => Ok(Connection::run(wire, certificate, self.arrivals.clone())),
             Ok(Err(e)) => Err(connect_error(address, &e)),
             Err(_elapsed) => Err(NetError::Connect { address, why: "no response".into() }),
         }

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::mpsc;
 
+use super::arrivals::{Arrivals, LARGE_BYTES};
 use super::calls::PendingCalls;
-use crate::frame::{self, Direction, Outgoing, WriteDeadline, write_frames};
+use crate::frame::{self, Direction, Frame, Outgoing, WriteDeadline, write_frames};
 use crate::keys::PeerCertificate;
 use crate::tls;
 use crate::wire::Wire;
@@ -37,7 +38,11 @@ pub(super) struct Connection {
 impl Connection {
     /// Start the task of a new connection. The task ends when either direction fails, the link is dropped, or the
     /// server's `certificate` is no longer accepted, as after a revocation. An unencrypted connection has `None`.
-    pub(super) fn run(Wire { read, write }: Wire, certificate: Option<PeerCertificate>) -> Connection {
+    pub(super) fn run(
+        Wire { read, write }: Wire,
+        certificate: Option<PeerCertificate>,
+        arrivals: Arc<Arrivals>,
+    ) -> Connection {
         let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
         let pending = Arc::new(PendingCalls::new());
         let writer = Arc::new(Writer::new(Box::pin(write_requests(write, frames))));
@@ -47,7 +52,7 @@ impl Connection {
         tokio::spawn(async move {
             let why = tokio::select! {
                 why = task_writer.drive() => why,
-                why = read_responses(read, &task_pending) => why,
+                why = read_responses(read, &task_pending, &arrivals) => why,
                 // The message is about the server, which is always a node: this process no longer accepts it.
                 why = tls::no_longer_accepted(certificate) => format!("this node is no longer accepted: {why}"),
             };
@@ -70,13 +75,30 @@ async fn write_requests(mut write: impl AsyncWrite + Unpin, mut frames: mpsc::Re
 }
 
 /// Deliver responses to their calls until the connection ends. Returns why it has ended.
-async fn read_responses(read: impl AsyncRead + Unpin, pending: &PendingCalls) -> String {
+async fn read_responses(read: impl AsyncRead + Unpin, pending: &PendingCalls, arrivals: &Arrivals) -> String {
     let mut read = BufReader::with_capacity(READ_BUFFER_BYTES, read);
     loop {
-        match frame::read_frame(&mut read).await {
+        match read_response(&mut read, pending, arrivals).await {
             Ok(frame) if frame.direction == Direction::Response => pending.complete(frame.call, frame.message),
             Ok(_) => return "the server sent a request".into(),
             Err(e) => return e.to_string(),
         }
     }
+}
+
+/// Read the next frame. While a large one arrives, record that in `arrivals`.
+async fn read_response(
+    read: &mut (impl AsyncRead + Unpin),
+    pending: &PendingCalls,
+    arrivals: &Arrivals,
+) -> std::io::Result<Frame> {
+    let prelude = frame::expect_prelude(read).await?;
+    let is_large = prelude.bytes() >= LARGE_BYTES;
+    let call = prelude.call();
+    let on_bytes = || {
+        if is_large {
+            arrivals.record(pending.queued_at(call));
+        }
+    };
+    prelude.read_rest_reporting(read, on_bytes).await
 }

@@ -19,7 +19,9 @@
 //! | `connect` | one connection attempt |
 //! | `connection` | an established connection, and its task |
 //! | `calls` | the calls that wait for their responses |
+//! | `arrivals` | why calls wait beyond their deadlines on a slow link |
 
+mod arrivals;
 mod calls;
 mod connect;
 mod connection;
@@ -31,7 +33,7 @@ use keelfs_base::telemetry::repeated::Repeated;
 use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
@@ -83,6 +85,7 @@ impl Link {
             failures: Mutex::default(),
             refused: Repeated::default(),
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)),
+            arrivals: Arc::default(),
         };
         Link { state: Arc::new(state) }
     }
@@ -91,7 +94,14 @@ impl Link {
         self.state.address
     }
 
-    /// Send a message and wait for the response until the deadline.
+    /// Wait until this link has delivered no overdue bytes of large responses for `time`. Returns at once on a link
+    /// that is fast or idle.
+    pub async fn until_quiet(&self, time: Duration) {
+        self.state.arrivals.until_quiet(time).await;
+    }
+
+    /// Send a message and wait for the response until the deadline. While the link is busy with large responses that
+    /// are overdue, the time starts anew.
     pub async fn call(&self, message: Message, deadline: Instant) -> Result<Message, NetError> {
         let response = self.start(message, deadline).await?;
         response.await

@@ -43,7 +43,9 @@ impl LinkState {
         connection.next_call += 1;
         let response = connection.pending.add(number).map_err(broken)?;
         let pending = connection.pending.clone();
-        let call = QueuedCall { number, response, pending, admission: self.admission.clone(), _permit: permit };
+        let arrivals = self.arrivals.clone();
+        let call =
+            QueuedCall { number, response, pending, arrivals, admission: self.admission.clone(), _permit: permit };
 
         let frame = Frame { direction: Direction::Request, call: number, message };
         // Permits in `Outgoing` would be released as soon as the frame is written. But the bytes count as in flight

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
+use super::arrivals::Arrivals;
 use super::connection::Connection;
 use crate::identity::{AdmissionCheck, Identity, NodeId};
 use crate::message::{NetError, Purpose};
@@ -49,6 +50,7 @@ pub(super) struct LinkState {
     pub(super) refused: Repeated,
     /// One permit for each byte of the requests in flight.
     pub(super) in_flight: Arc<Semaphore>,
+    pub(super) arrivals: Arc<Arrivals>,
 }
 
 /// Failed connection attempts.

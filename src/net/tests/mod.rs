@@ -1,6 +1,7 @@
 //! Links and servers on loopback sockets: with peers, with clients, and with callers that are neither.
 
 mod limits;
+mod slow;
 mod tls;
 
 use super::*;

@@ -10,6 +10,7 @@ use keelfs_fs::Ino;
 use keelfs_protocol::FileRange;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 /// The size of a window, which is fetched with one request.
 pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
@@ -17,6 +18,10 @@ pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
 const AHEAD_BYTES_MAX: u64 = 8 * WINDOW_BYTES;
 /// The most readers that are followed at a time.
 const READERS_MAX: usize = 8;
+/// A window that takes this long has filled the link.
+const SLOW_TIME: Duration = Duration::from_secs(1);
+/// How long nothing is read ahead after a slow window was of no use.
+const PAUSE_TIME: Duration = Duration::from_secs(60);
 
 /// Resolves when the request for a window has ended. The window is then in the cache, unless the request has failed, or
 /// the node has not allowed caching its bytes.
@@ -29,6 +34,7 @@ pub(crate) struct ReadAhead {
     bytes_max: u64,
     /// The readers, the most recently active one last.
     readers: Mutex<VecDeque<SequentialReader>>,
+    paused_until: Mutex<Option<Instant>>,
 }
 
 /// A sequence of reads of one file.
@@ -86,7 +92,8 @@ impl SequentialReader {
 
 impl ReadAhead {
     pub(crate) fn new(cache_bytes: u64) -> ReadAhead {
-        ReadAhead { bytes_max: AHEAD_BYTES_MAX.min(cache_bytes / 4 / READERS_MAX as u64), readers: Mutex::default() }
+        let bytes_max = AHEAD_BYTES_MAX.min(cache_bytes / 4 / READERS_MAX as u64);
+        ReadAhead { bytes_max, readers: Mutex::default(), paused_until: Mutex::default() }
     }
 
     /// The fetches of the requested windows that contain bytes of this range.
@@ -107,6 +114,10 @@ impl ReadAhead {
     ) {
         // A file of at most one window is never read ahead: reading ahead begins only after a whole window was read.
         if file_size <= WINDOW_BYTES {
+            return;
+        }
+
+        if self.paused_until.lock().is_some_and(|until| Instant::now() < until) {
             return;
         }
 
@@ -131,6 +142,14 @@ impl ReadAhead {
             readers.pop_front();
         }
         readers.push_back(reader);
+    }
+
+    /// A window has arrived after this time, and is outdated already. On a full link, the renewals of the lease come
+    /// too late, and each gap in the lease empties the cache. Most windows would then be fetched twice.
+    pub(crate) fn note_useless_window(&self, time: Duration) {
+        if time >= SLOW_TIME {
+            *self.paused_until.lock() = Some(Instant::now() + PAUSE_TIME);
+        }
     }
 
     /// Forget the sequence that this range continues, so that reading ahead pauses until a new sequence has grown. Call

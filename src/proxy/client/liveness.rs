@@ -59,9 +59,9 @@ impl Client {
         }
     }
 
-    /// Resolves when the task has found this node silent, so that a request with this body should be sent elsewhere.
-    /// Never resolves for the node of this process.
-    pub(super) async fn falls_silent(&self, target: &Route, body: &Bytes) {
+    /// Resolves when the task has found this node silent, so that a request on this connection should be sent
+    /// elsewhere. Never resolves for the node of this process.
+    pub(super) async fn falls_silent(&self, target: &Route, lane: ConnectionKind) {
         let Route::Remote(node) = *target else { return pending().await };
         let mut silent = self.inner.silent.subscribe();
         while silent.changed().await.is_ok() {
@@ -69,7 +69,7 @@ impl Client {
             if *silent.borrow() != Some(node) {
                 continue;
             }
-            if ConnectionKind::of(body) == ConnectionKind::Small {
+            if lane != ConnectionKind::Bulk {
                 return;
             }
             let answers_second_probe = self.answers(node, SECOND_PROBE_TIME).await;

@@ -25,6 +25,8 @@
 //!   time for the next try.
 //! * A node that hangs does not block a call. A try has a time limit, and ends earlier if the node
 //!   [falls silent](liveness), or if a read finds that it [lags](lag).
+//! * A slow link makes no try fail. A read waits while responses arrive, and a command gets time for its body, and is
+//!   sent only when the [`pace`] has room for it.
 //!
 //! This file has the loop of tries. [`parts`] defines the [`Client`], and [`requests`] has a method for each kind of
 //! request. [`nodes`] chooses the node. [`members`] learns the addresses of new nodes, so that a mount survives the
@@ -44,6 +46,7 @@ pub mod lease;
 mod liveness;
 mod members;
 pub mod nodes;
+pub mod pace;
 mod parts;
 mod reading;
 mod requests;
@@ -54,8 +57,9 @@ pub use parts::{Client, NoAddress};
 use bytes::Bytes;
 use keelfs_base::timing::{RECALL_TIME_MIN, TRY_TIME};
 use keelfs_fs::{self as fs, Refusal};
-use keelfs_protocol::links::{ConnectionKind, Destination};
+use keelfs_protocol::links::{ConnectionKind, Destination, upload_time};
 use keelfs_protocol::*;
+use pace::Place;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -67,6 +71,9 @@ const TRIES_WITHOUT_BODY: u32 = 16;
 const STAY_TIME: Duration = Duration::from_millis(500);
 /// How long the client waits for a response after the time that it has given the node.
 const GRACE: Duration = Duration::from_millis(500);
+/// A large read is given up early only if its connection has delivered nothing for this long. That covers the resending
+/// of lost packets on a full link.
+const STALL_TIME: Duration = Duration::from_millis(1500);
 /// The first retry comes at once. The pause before each further one doubles, from the shortest to the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -90,7 +97,8 @@ pub(super) enum SendTo<'a> {
 /// How a call repeats its request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Retry {
-    /// The request is repeated even if an earlier try may have been executed. A try over TCP takes at most `TRY_TIME`.
+    /// The request is repeated even if an earlier try may have been executed. A try over TCP gets `TRY_TIME`, and the
+    /// time for its body.
     Normal,
     /// As `Normal`, and a try is also given up if its node [lags](lag). This is for reads of the tree.
     AlsoIfLagging,
@@ -104,9 +112,11 @@ enum Retry {
 
 impl Retry {
     /// Until when the node may work on a try that has `begun` at this time, in a call with this deadline.
-    fn end_of_try(self, target: &Route, begun: Instant, deadline: Instant) -> Instant {
+    fn end_of_try(self, target: &Route, body: &Bytes, begun: Instant, deadline: Instant) -> Instant {
         match (target, self) {
-            (Route::Remote(_), Retry::Normal | Retry::AlsoIfLagging) => deadline.min(begun + TRY_TIME),
+            (Route::Remote(_), Retry::Normal | Retry::AlsoIfLagging) => {
+                deadline.min(begun + TRY_TIME + upload_time(body.len()))
+            }
             _ => deadline,
         }
     }
@@ -146,6 +156,19 @@ impl Client {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Answered<C::Response>, Failure> {
+        self.call_paced(send_to, retry, build_request, body, None, deadline).await
+    }
+
+    /// As [`Client::call`], for a request that may have a `place` among those in flight.
+    async fn call_paced<C: Call>(
+        &self,
+        send_to: SendTo<'_>,
+        retry: Retry,
+        build_request: impl Fn(u32) -> C,
+        body: &Bytes,
+        mut place: Option<Place<'_>>,
+        deadline: Instant,
+    ) -> Result<Answered<C::Response>, Failure> {
         // Giving up a try at a silent node helps only if the request may then be repeated at another node.
         let may_repeat_elsewhere = matches!(send_to, SendTo::AnyNode) && retry != Retry::OnlyIfNotExecuted;
         let is_read = retry == Retry::AlsoIfLagging;
@@ -155,24 +178,34 @@ impl Client {
         while Instant::now() < deadline {
             let target = self.choose_node(send_to, retry, &mut progress).ok_or(Failure::NoMajority)?;
             let begun = Instant::now();
-            let until = retry.end_of_try(&target, begun, deadline);
+            let until = retry.end_of_try(&target, body, begun, deadline);
 
             let heard_before_try = self.heard_time();
             // A command names a cluster time as proof that its program was still alive at that time. So build the
             // request first, which fixes the time, and check the program afterwards. In the other order, the program
             // could die in between, and the leader would accept its command with a time from after its death.
-            let request = build_request(wait_ms(until));
+            let request = self.as_holder(build_request(wait_ms(until)));
             if C::IS_COMMAND && caller::is_gone() {
                 break;
             }
 
+            let lane = ConnectionKind::of_request(&request, body);
+            let should_move = async {
+                tokio::select! {
+                    biased;
+                    () = self.falls_silent(&target, lane), if may_repeat_elsewhere => {}
+                    // The test for lag can be wrong, and must not interrupt a long read forever. So a call gives up at
+                    // most one try for lag: `Unknown` makes the call uncertain, which disables this branch.
+                    () = self.falls_behind(&target), if is_read && !progress.uncertain => {}
+                    else => std::future::pending().await,
+                }
+                // Both tests can fail only because this client's reads fill its link.
+                self.until_stalled(&target, lane).await;
+            };
             let mut tried = tokio::select! {
                 biased;
-                tried = self.try_at(&target, request, body, deadline.min(until + GRACE)) => tried,
-                () = self.falls_silent(&target, body), if may_repeat_elsewhere => Err(TryError::Unknown),
-                // The test for lag can be wrong, and must not interrupt a long read forever. So a call gives up at most
-                // one try for lag: `Unknown` makes the call uncertain, which disables this branch.
-                () = self.falls_behind(&target), if is_read && !progress.uncertain => Err(TryError::Unknown),
+                tried = self.send_once::<C>(&target, request, body, deadline.min(until + GRACE)) => tried,
+                () = should_move => Err(TryError::Unknown),
             };
             if is_large_command && self.may_be_late(&tried, heard_before_try) {
                 tried = Box::pin(self.try_without_body(&target, &build_request, deadline)).await;
@@ -180,12 +213,17 @@ impl Client {
 
             match tried {
                 Ok((response, body)) => {
+                    if let Some(place) = place {
+                        place.complete();
+                    }
                     return Ok(Answered { response, body, uncertain: progress.uncertain, from: target });
                 }
                 // The request needs an inode that is delegated to another client for write-behind, and not given back
                 // yet. The node is not at fault, so stay with it. The pause stays short, because during a longer pause
                 // the other client could get a new delegation.
                 Err(TryError::Borrowed) if has_time_for_recall(deadline) => {
+                    // Commands for other files must not wait for the delegation too.
+                    place = None;
                     progress.failing_since = None;
                     sleep_until((begun + PAUSE_MIN).into()).await;
                     continue;
@@ -260,8 +298,9 @@ impl Client {
     /// leader.
     fn leave_if_failing(&self, target: &Route, begun: Instant, until: Instant, progress: &mut CallProgress) {
         let now = Instant::now();
-        // The node hangs if the try has used nearly all of its time, unless that time was short anyway.
-        let has_used_its_time = now + GRACE >= until;
+        // The node hangs if the try has used nearly all of its time, unless that time was short anyway. The time for a
+        // body does not count: a connection that drops large packets breaks before that time is over.
+        let has_used_its_time = now + GRACE >= until.min(begun + TRY_TIME);
         let has_taken_long = now >= begun + STAY_TIME;
         let hangs = has_used_its_time && has_taken_long;
         let failing_since = *progress.failing_since.get_or_insert(now);
@@ -327,6 +366,13 @@ impl Client {
         }
     }
 
+    /// Wait while this connection to the node still delivers large responses.
+    async fn until_stalled(&self, target: &Route, lane: ConnectionKind) {
+        if let Route::Remote(address) = *target {
+            self.inner.links.link(Destination { address, node: None, lane }).until_quiet(STALL_TIME).await;
+        }
+    }
+
     // --- single tries
 
     /// Send a request to one node, once. Returns the response and its body.
@@ -338,11 +384,22 @@ impl Client {
         deadline: Instant,
     ) -> Result<(C::Response, Bytes), TryError> {
         // A read names this client's session, so that the read does not end the client's own write-behind delegation.
-        let request = self.as_holder(request);
+        self.send_once::<C>(target, self.as_holder(request), body, deadline).await
+    }
+
+    /// As [`Client::try_at`], for a request that was made from a `C` by [`Client::as_holder`].
+    async fn send_once<C: Call>(
+        &self,
+        target: &Route,
+        request: Request,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<(C::Response, Bytes), TryError> {
         let (response, response_body) = match target {
             Route::Local(server) => server.answer_client(request, body.clone()).await,
             Route::Remote(address) => {
-                let to = Destination { address: *address, node: None, lane: ConnectionKind::of(body) };
+                let to =
+                    Destination { address: *address, node: None, lane: ConnectionKind::of_request(&request, body) };
                 self.inner.links.send(to, request, body.clone(), deadline).await?
             }
         };

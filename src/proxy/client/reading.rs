@@ -126,9 +126,13 @@ impl Client {
         let client = self.clone();
         let cache = cache.clone();
         let task = tokio::spawn(async move {
+            let begun = Instant::now();
             let fetched = client.read_ahead(fill.node, window).await;
             if let Some((LeasedHead { head, dependencies: Some(dependencies) }, bytes)) = fetched {
                 cache.store_bytes(fill, window, head, &bytes, &dependencies);
+                if !cache.has_byte(window.ino, window.offset, needs) {
+                    cache.ahead.note_useless_window(begun.elapsed());
+                }
             }
         });
         Some(task.map(drop).boxed())

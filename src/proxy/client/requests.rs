@@ -9,8 +9,9 @@
 //! Each try tells the node how many milliseconds the client will wait, `wait_ms`. So a call takes a function that
 //! builds the request from that number.
 
+use super::pace::Place;
 use super::parts::Client;
-use super::{Answered, Retry, Route, SendTo};
+use super::{Answered, Retry, Route, STALL_TIME, SendTo};
 use bytes::Bytes;
 use keelfs_base::codec;
 use keelfs_base::timing::LEASED_REQUEST_TIME;
@@ -28,6 +29,17 @@ impl Client {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Executed, Failure> {
+        self.submit_paced(request, body, None, deadline).await
+    }
+
+    /// As [`Client::submit`], for a command that may have a place among those in flight.
+    pub(crate) async fn submit_paced(
+        &self,
+        request: &fs::Request,
+        body: &Bytes,
+        place: Option<Place<'_>>,
+        deadline: Instant,
+    ) -> Result<Executed, Failure> {
         // A command that was delayed on its way must usually not be executed any more. So each try says when it was
         // sent: `heard` is the newest time of the cluster's clock that any response has named. The leader refuses the
         // try if that time is too old. A command that does no harm if it is late carries no time.
@@ -39,7 +51,7 @@ impl Client {
             (submit, heard)
         };
         let Answered { response, uncertain, .. } =
-            self.call(SendTo::AnyNode, Retry::Normal, build_request, body, deadline).await?;
+            self.call_paced(SendTo::AnyNode, Retry::Normal, build_request, body, place, deadline).await?;
         // `uncertain`: an earlier try may have been executed, so a refusal does not prove that nothing was changed.
         // Both this client and the node can report such a try.
         Ok(Executed { outcome: response.outcome, uncertain: uncertain || response.uncertain })
@@ -132,8 +144,11 @@ impl Client {
         request: impl FnOnce(u32) -> C,
         deadline: Instant,
     ) -> Option<(C::Response, Bytes)> {
-        let deadline = deadline.min(Instant::now() + LEASED_REQUEST_TIME);
-        self.try_at(&Route::Remote(node), request(wait_ms(deadline)), &Bytes::new(), deadline).await.ok()
+        let until = deadline.min(Instant::now() + LEASED_REQUEST_TIME);
+        let request = self.as_holder(request(wait_ms(until)));
+        let is_download = ConnectionKind::of_request(&request, &Bytes::new()) == ConnectionKind::Download;
+        let until = if is_download { deadline.min(Instant::now() + STALL_TIME) } else { until };
+        self.send_once::<C>(&Route::Remote(node), request, &Bytes::new(), until).await.ok()
     }
 
     /// Ask the node in use whether this session holds no lock, delegation or deleted file. An idle mount then renews
@@ -177,8 +192,8 @@ impl Client {
     /// need not wait. `None`: the try has failed, or the read was refused.
     pub(crate) async fn read_ahead(&self, node: SocketAddr, range: FileRange) -> Option<(LeasedHead, Bytes)> {
         let to = Destination { address: node, node: None, lane: ConnectionKind::Bulk };
-        let deadline = Instant::now() + LEASED_REQUEST_TIME;
-        let request = self.as_holder(LeasedRead { range, wait_ms: wait_ms(deadline) });
+        let request = self.as_holder(LeasedRead { range, wait_ms: wait_ms(Instant::now() + LEASED_REQUEST_TIME) });
+        let deadline = Instant::now() + STALL_TIME;
         let (response, bytes) = self.inner.links.send(to, request, Bytes::new(), deadline).await.ok()?;
         let Ok(Ok(head)) = LeasedRead::from_response(response) else { return None };
         Some((head, bytes))

@@ -35,12 +35,13 @@ impl View {
     /// Up to `length` bytes of a file from `offset`. The result is shorter only at the end of the file.
     pub async fn read(&self, ino: Ino, offset: u64, length: u32, deadline: Instant) -> Result<Bytes, Failure> {
         let mut bytes = BytesMut::new();
-        // One response has a limited size, so a large read takes several requests.
+        // One response has a limited size, so a large read takes several requests. Each gets the whole time.
+        let time = deadline.saturating_duration_since(Instant::now());
         loop {
             let rest = FileRange { ino, offset: offset + bytes.len() as u64, length: length - bytes.len() as u32 };
             let request = |wait_ms| ReadView { at: self.at, range: rest, wait_ms };
             let Answered { response, body, .. } =
-                self.client.ask_of(SendTo::Only(&self.node), request, deadline).await?;
+                self.client.ask_of(SendTo::Only(&self.node), request, Instant::now() + time).await?;
 
             // `head` has the size of the file, and so tells how many bytes of `rest` exist. These bytes were
             // `missing` before this response, and `body` must bring some or all of them.

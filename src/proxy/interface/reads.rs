@@ -101,6 +101,8 @@ impl Proxy {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<(Head, Bytes), Failure> {
+        // Each request gets the whole time, because a slow link may need longer for all of them.
+        let time = deadline.saturating_duration_since(Instant::now());
         let (head, first) = self.shared.client.read(range, freshness, deadline).await?;
         let wanted = range.bytes_in(head);
         if first.len() >= wanted {
@@ -113,7 +115,7 @@ impl Proxy {
             // `bytes.len()` is below `wanted`, the part of the range before the end of the file, so this is positive.
             let length = range.length - bytes.len() as u32;
             let rest = FileRange { ino: range.ino, offset, length };
-            let (next_head, more) = self.shared.client.read(rest, freshness, deadline).await?;
+            let (next_head, more) = self.shared.client.read(rest, freshness, Instant::now() + time).await?;
             // An unchanged file has more bytes here. An empty response is refused too, or the loop would never end.
             if next_head != head || more.is_empty() {
                 return Err(Refusal::VersionMismatch { current: next_head.version }.into());

@@ -23,26 +23,21 @@ use super::current::CurrentSession;
 use super::opens::OpenInodes;
 use crate::client::Client;
 use crate::client::cache::Cache;
+use crate::client::pace::{Pace, Place};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_base::uptime::since_boot;
 use keelfs_fs::{Command, Credentials, IfLate, Ino, Query, Refusal, Reply, SessionId};
+use keelfs_protocol::links::ConnectionKind;
 use keelfs_protocol::{Executed, Failure, Freshness, check_body};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
-use tokio::sync::{Notify, Semaphore};
-use tokio::time::timeout_at;
+use tokio::sync::Notify;
 
-/// The most bytes of commands that one proxy has in flight.
-const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// The bytes that each command in flight counts for, in addition to its body.
-const COMMAND_BYTES: usize = 1024;
-
-// Several commands with the largest body must fit in flight together.
-const _: () = assert!(IN_FLIGHT_BYTES_MAX > 8 * (BODY_BYTES_MAX + COMMAND_BYTES));
+const COMMAND_BYTES: usize = 256;
 
 /// What has become of a command in one session.
 enum InSession {
@@ -69,8 +64,9 @@ pub(crate) struct ProxyParts {
     pub(crate) is_active: AtomicBool,
     /// A command was refused with `NoSpace`.
     pub(crate) has_met_full_disks: AtomicBool,
-    /// One permit for each byte of the commands in flight.
-    in_flight: Semaphore,
+    /// Commands with little data have a pace of their own, so that they do not wait for those with much data.
+    small_pace: Pace,
+    bulk_pace: Pace,
 }
 
 impl ProxyParts {
@@ -85,7 +81,8 @@ impl ProxyParts {
             peeks_own_changes: AtomicBool::new(false),
             is_active: AtomicBool::new(true),
             has_met_full_disks: AtomicBool::new(false),
-            in_flight: Semaphore::new(IN_FLIGHT_BYTES_MAX),
+            small_pace: Pace::default(),
+            bulk_pace: Pace::default(),
         }
     }
 
@@ -102,10 +99,6 @@ impl ProxyParts {
     ) -> BoxFuture<'_, Result<Reply, Failure>> {
         Box::pin(async move {
             check_body(&command, &body)?;
-            // Wait for space among the commands in flight.
-            let permits = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
-            let Ok(Ok(_permits)) = timeout_at(deadline.into(), permits).await else { return Err(Failure::Backlog) };
-
             let in_session = || self.submit_in_session(within, credentials, &command, &body, deadline);
             if let InSession::Executed(reply) = in_session().await? {
                 return Ok(reply);
@@ -119,6 +112,16 @@ impl ProxyParts {
         })
     }
 
+    /// Wait until this body may be sent, and return the command's new deadline. A command without a body never waits.
+    async fn admit(&self, body: &Bytes, deadline: Instant) -> Result<(Option<Place<'_>>, Instant), Failure> {
+        if body.is_empty() {
+            return Ok((None, deadline));
+        }
+        let pace = if ConnectionKind::of(body) == ConnectionKind::Small { &self.small_pace } else { &self.bulk_pace };
+        let (place, deadline) = pace.admit(body.len() + COMMAND_BYTES, deadline).await.ok_or(Failure::Backlog)?;
+        Ok((Some(place), deadline))
+    }
+
     /// Submit a command in the current session.
     async fn submit_in_session(
         &self,
@@ -128,6 +131,8 @@ impl ProxyParts {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<InSession, Failure> {
+        // This wait comes before the command has a sequence number, which would hold back the commands after it.
+        let (place, deadline) = self.admit(body, deadline).await?;
         let session = self.current.session(deadline).await?;
         if within.is_some_and(|only| only != session.id) {
             return Err(Refusal::SessionEnded.into());
@@ -143,7 +148,7 @@ impl ProxyParts {
         let request = sequence.request(credentials, command.clone());
         let own_change = self.cache.get().map(|cache| cache.begin_change(&request));
         let sent = since_boot();
-        let executed = self.client.submit(&request, body, deadline).await;
+        let executed = self.client.submit_paced(&request, body, place, deadline).await;
 
         if !matches!(command, Command::KeepAlive { .. }) {
             self.is_active.store(true, Relaxed);

@@ -17,12 +17,12 @@ use crate::operations::fencing::PagesError;
 use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::{Attributes, Command, Ino, Query, Refusal};
-use keelfs_proxy::Failure;
-use keelfs_proxy::ask;
+use keelfs_proxy::{Failure, ask, upload_time};
 use std::time::{Duration, Instant};
 
-/// How long one try to write pages back may take. A longer try would not help. Within a try, the proxy only resends the
-/// same command, whose outcome stays unknown once a node has left it unanswered. The next try sends a new command.
+/// How long one try to write pages back may take, besides the time for its data. A longer try would not help. Within a
+/// try, the proxy only resends the same command, whose outcome stays unknown once a node has left it unanswered. The
+/// next try sends a new command.
 const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
 /// The pause before pages are sent again after a failure.
 const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
@@ -74,7 +74,9 @@ impl Call {
     /// another mount may have truncated the file since.
     async fn overwrite_once(&self, at: Position, pages: &Bytes) -> Result<Attributes, PagesError> {
         let Position { ino, offset } = at;
-        let deadline = Instant::now() + WRITE_BACK_TRY_TIME;
+        let deadline_without_data = Instant::now() + WRITE_BACK_TRY_TIME;
+        let time_left = self.deadline.saturating_duration_since(deadline_without_data);
+        let deadline = deadline_without_data + upload_time(pages.len()).min(time_left);
         let submit = |command, body| Box::pin(self.submit_pages(ino, command, body, deadline));
         match submit(Command::Overwrite { ino, offset, length: pages.len() as u32 }, pages.clone()).await {
             // Nodes of earlier releases lack `Overwrite`.
