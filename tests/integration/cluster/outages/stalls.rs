@@ -1,8 +1,9 @@
-//! Connections over a link that fails. Two machines are simulated by threads of this process with their own network
-//! namespaces. Needs root and `ip`.
+//! Connections over a link that fails, or is slow. Machines are simulated by network namespaces, which need root and
+//! `ip`.
 
+use crate::cluster::shell::script;
 use crate::common::process::run;
-use crate::common::{PATIENCE, lacks};
+use crate::common::{Cluster, PATIENCE, lacks};
 use keelfs::net::{Caller, Handler, Identity, Link, Message, NetError, Purpose, Server, Start};
 use std::net::SocketAddr;
 use std::process::Command;
@@ -165,4 +166,21 @@ fn a_log_that_nobody_reads_stops_no_node() {
 #[test]
 fn a_read_of_many_extents_does_not_hold_the_thread() {
     crate::cluster::shell::script(&crate::common::Cluster::start(1, [1]), include_str!("stalls/many-extents.sh"));
+}
+
+/// Holds [Q1].
+#[test]
+fn each_address_of_a_name_is_tried() {
+    script(&Cluster::start(1, []), include_str!("stalls/two-addresses.sh"));
+}
+
+/// Holds [Q1].
+#[test]
+fn a_slow_link_makes_no_request_fail_or_repeat() {
+    script(&Cluster::start(1, []), include_str!("stalls/slow-link.sh"));
+}
+
+#[test]
+fn a_far_client_keeps_its_cache_while_other_files_change() {
+    script(&Cluster::start(1, []), include_str!("stalls/far-client.sh"));
 }
