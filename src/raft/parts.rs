@@ -4,6 +4,7 @@
 //! leases. So all components here are created before openraft starts, and none of them holds a handle of openraft.
 
 use super::base::errors::FirstFailure;
+use super::base::giving_way::GivingWay;
 use super::base::published::Published;
 use super::base::syncs::Syncs;
 use super::base::types::SharedMetrics;
@@ -50,6 +51,8 @@ pub struct Parts {
     pub disks: Arc<Disks>,
     /// How long this node's writes to its log take.
     pub syncs: Arc<Syncs>,
+    /// Whether this node lets other nodes lead, because it was a bad leader.
+    pub giving_way: GivingWay,
     /// How much data the members that are far behind still lack.
     pub catching_up: CatchingUp,
     /// What every member should have by now.

@@ -10,11 +10,13 @@
 //! * [`hold`] tells whether the administrator has forbidden upgrades of the state's format, so that the nodes can still
 //!   return to an earlier release.
 //! * [`syncs`] notices a slow disk, and [`errors`] records the failure that ends a replica.
+//! * [`giving_way`] lets other nodes lead in place of a leader with a bad disk or bad links.
 
 pub mod barrier;
 pub mod blocking;
 pub mod clock;
 pub mod errors;
+pub mod giving_way;
 pub mod history;
 pub mod hold;
 pub mod late_bodies;

@@ -103,6 +103,11 @@ impl Peers {
         }
     }
 
+    /// Replace the connections for this purpose with new ones, when they are next used.
+    pub fn forget_links(&self, purpose: Purpose) {
+        self.links.lock().retain(|(_, of_link), _| *of_link != purpose);
+    }
+
     /// Send a request of this kind, and wait at most `time` for the response. Returns the response's header and body.
     pub async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,

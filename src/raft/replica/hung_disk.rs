@@ -1,4 +1,5 @@
-//! Warns if this node's disk hangs or falls far behind. If the node leads, it also transfers leadership.
+//! Warns if this node's disk hangs or falls far behind. If the node leads, it also
+//! [gives way](crate::base::giving_way), by a transfer of leadership.
 //!
 //! A leader with such a disk goes on committing entries, because the followers alone are a majority. But if it stayed
 //! the leader, it would keep all unwritten entries in memory, and would count as healthy. This check has a task of its
@@ -6,10 +7,13 @@
 
 use super::proposals::PROPOSED_BYTES_MAX;
 use crate::base::syncs::HUNG_TIME;
+use crate::base::types::Types;
 use crate::members::progress;
 use crate::parts::Parts;
 use crate::storage::machine::Raft;
 use keelfs_net::NodeId;
+use openraft::RaftMetrics;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +42,7 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> ! {
             && parts.metrics.read(|metrics| metrics.state.is_leader())
             && let Some(successor) = able_successor(&parts)
         {
+            parts.giving_way.record(parts.metrics.read(|metrics| metrics.vote.leader_id));
             // Each lease that this leader has given promises that no other leader is elected while the lease lasts.
             // Give no more leases, and wait until the given ones have ended.
             parts.leases.end_promises().await;
@@ -56,12 +61,23 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> ! {
 fn able_successor(parts: &Parts) -> Option<NodeId> {
     let durable_here = parts.log.state().durable.map_or(0, |id| id.index);
     let metrics = parts.metrics.now();
-    let mut able = progress::responding(&metrics, RESPONSE_AGE_MAX);
-    able.retain(|node| *node != parts.own && parts.disks.has_space(*node));
+    let mut able = able_voters(parts, &metrics);
+    able.remove(&parts.own);
     able.retain(|node| progress::matched(&metrics, *node).is_some_and(|durable| durable > durable_here));
     let is_able = |node| able.contains(&node);
     if !parts.voters().have_majority(is_able) {
         return None;
     }
     parts.successor(RESPONSE_AGE_MAX, is_able)
+}
+
+/// The voters that respond to this leader, and whose disks work and have space.
+pub(super) fn able_voters(parts: &Parts, metrics: &RaftMetrics<Types>) -> BTreeSet<NodeId> {
+    let mut able = &progress::responding(metrics, RESPONSE_AGE_MAX) & &parts.voters().all();
+    able.retain(|node| parts.disks.has_space(*node));
+    // A follower with a hung disk does not respond.
+    if parts.syncs.stalled_time() >= HUNG_TIME {
+        able.remove(&parts.own);
+    }
+    able
 }

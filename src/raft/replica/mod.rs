@@ -14,9 +14,11 @@
 
 pub mod activity;
 mod admission;
+pub mod bad_links;
 pub mod formats;
 pub mod gauges;
 pub mod hung_disk;
+mod link_test;
 pub mod membership;
 pub(super) mod proposals;
 mod reads;

@@ -43,6 +43,8 @@ const APPLY_BATCH_ENTRIES: u64 = 16;
 /// Why a node refuses to vote while a leader may still be trusted
 /// ([`Trust::may_vote`](crate::leases::Trust::may_vote)).
 const MAY_NOT_VOTE_YET: &str = "this node does not vote yet: another leader may be trusted";
+/// Why a leader refuses to vote while it [gives way](crate::base::giving_way).
+const IS_QUIET: &str = "this node does not vote now: it lets the other nodes elect a leader without it";
 
 impl Replica {
     /// Respond to a Raft message of a peer. Must be called in the order in which the messages of a connection arrive.
@@ -70,7 +72,7 @@ impl Replica {
     async fn respond(&self, node: NodeId, message: Message) -> anyhow::Result<Message> {
         let kind = message.kind;
         let raft = &self.raft;
-        let Parts { log, published, admission, leases, downtime, .. } = &*self.parts;
+        let Parts { log, published, admission, leases, downtime, giving_way, .. } = &*self.parts;
         Ok(match kind {
             messages::INTRODUCE => {
                 admission.record_introduction(node, messages::header(&message)?)?;
@@ -80,6 +82,7 @@ impl Replica {
                 Message::refused(NOT_ADMITTED)
             }
             messages::VOTE | messages::PRE_VOTE if !leases.trust.may_vote() => Message::refused(MAY_NOT_VOTE_YET),
+            messages::VOTE | messages::PRE_VOTE if giving_way.is_quiet() => Message::refused(IS_QUIET),
             messages::VOTE | messages::PRE_VOTE => answer(kind, &self.vote(kind, messages::header(&message)?).await?),
             messages::TRANSFER => answer(kind, &self.accept_transfer(messages::header(&message)?).await?),
             messages::SNAPSHOT_BEGIN => {
@@ -114,6 +117,7 @@ impl Replica {
                 published.wait(index, Instant::now() + HASH_WAIT).await;
                 answer(kind, &published.hash_at(index))
             }
+            messages::ECHO => messages::message(kind, &(), message.body)?,
             messages::FORMAT_READ => answer(kind, &FORMAT),
             messages::TIME_PASSED => answer(kind, &downtime.time_now(messages::header(&message)?)),
             messages::LEASE => {

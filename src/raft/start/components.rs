@@ -3,6 +3,7 @@
 
 use crate::base::blocking::{blocking, io_error};
 use crate::base::errors::{FirstFailure, ReplicaFailure, storage_error};
+use crate::base::giving_way::GivingWay;
 use crate::base::published::Published;
 use crate::base::settings::Timing;
 use crate::base::types::{SnapshotMeta, entry_id};
@@ -74,6 +75,7 @@ pub(super) async fn create_parts(
         own: node,
         disks: Arc::new(Disks::new(node, log.clone())),
         syncs: Arc::default(),
+        giving_way: GivingWay::new(timing),
         catching_up: Default::default(),
         recent_commits: Default::default(),
         connectivity: Default::default(),

@@ -13,6 +13,7 @@
 //! | `run_previews` | applies entries early to a copy of the state, to learn which cached answers they outdate |
 //! | [`succession`] | starts an early election when the leader's process has ended |
 //! | [`hung_disk`] | warns if the disk hangs, and then transfers leadership |
+//! | [`bad_links`] | as the leader, gives way if its links to a majority only half work |
 //! | [`watch_raft`] | publishes who leads, and reports a failure of openraft |
 
 use crate::base::errors::ReplicaFailure;
@@ -21,7 +22,7 @@ use crate::base::types::RoleMetrics;
 use crate::members::admission::AdmissionOutcome;
 use crate::parts::Parts;
 use crate::repair::{compare, dead_bodies};
-use crate::replica::{hung_disk, succession};
+use crate::replica::{bad_links, hung_disk, succession};
 use crate::storage::housekeeping::Housekeeping;
 use crate::storage::machine::Raft;
 use keelfs_net::NodeId;
@@ -55,6 +56,7 @@ pub(super) fn spawn_tasks(
     spawn(raft, parts, |_, parts| async move { parts.leases.run_previews().await });
     spawn(raft, parts, move |raft, parts| succession::run(raft, parts, timing));
     spawn(raft, parts, hung_disk::run);
+    spawn(raft, parts, move |_, parts| bad_links::run(parts, timing));
 }
 
 /// Let this node take part in elections once a majority has checked and *admitted* this process. openraft starts with

@@ -78,6 +78,7 @@ fn parts_alone(log: &Log) -> Arc<Parts> {
     let trust = Trust::new(Duration::ZERO, None, metrics.clone());
     Arc::new(Parts {
         syncs: Arc::default(),
+        giving_way: crate::base::giving_way::GivingWay::new(TIMING),
         retention: crate::members::retention::Retention::new(1),
         appended: tokio::sync::watch::Sender::new(0),
         own: 1,

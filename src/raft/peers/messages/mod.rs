@@ -89,6 +89,8 @@ pub const DEAD_BODIES: u8 = 19;
 /// A node with a full disk asks how much space it needs to catch up. Request: the index of an entry. Response: the disk
 /// space, in bytes, of the bodies from that entry on that are not dead.
 pub const LIVE_BYTES: u8 = 20;
+/// The leader tests its link to a voter. Both headers are empty, and the response has the message body of the request.
+pub const ECHO: u8 = 21;
 
 /// A message with this header.
 pub fn message<T: Serialize>(kind: u8, header: &T, body: Bytes) -> Result<Message, CodecError> {

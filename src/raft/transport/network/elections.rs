@@ -16,6 +16,22 @@ use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
 use std::time::Duration;
 
 impl Connection {
+    /// Ask whether the peer would vote for this node.
+    ///
+    /// A node that [campaigns last](crate::base::giving_way) accepts a yes only if it still holds after a delay. Its own
+    /// timers cannot tell since when a leader is missing, because the node may not hear the leader.
+    pub(super) async fn ask_for_pre_vote(
+        &self,
+        request: VoteRequest<Types>,
+        time: Duration,
+    ) -> Rpc<VoteResponse<Types>> {
+        let response = self.ask_for_vote(messages::PRE_VOTE, request.clone(), time).await?;
+        let delay = self.parts.giving_way.campaign_delay().filter(|_| response.vote_granted);
+        let Some(delay) = delay else { return Ok(response) };
+        tokio::time::sleep(delay).await;
+        self.ask_for_vote(messages::PRE_VOTE, request, time).await
+    }
+
     /// Send a request of the kind `VOTE` or `PRE_VOTE`.
     pub(super) async fn ask_for_vote(
         &self,

@@ -27,6 +27,7 @@
 //! * Entries are sent in order, on one link. Nothing is resent here: openraft gets the error, and tries again.
 //! * A failure of the network is never turned into a response. A peer that could not be asked has granted no vote.
 //! * The commit index in a message covers only entries that every holder of a [lease](crate::leases) has heard.
+//! * A leader sends no heartbeat and no entry while it is [quiet](crate::base::giving_way).
 //! * A leader transfers leadership only after all its leases have ended.
 //!
 //! This file has the methods that openraft calls, and sends entries. [`elections`] sends votes and transfers of
@@ -59,7 +60,7 @@ use std::time::{Duration, Instant};
 const APPEND_TIME: Duration = Duration::from_secs(8);
 /// A request gets a further second for each so many bytes in flight. Otherwise the end of a full pipeline would time
 /// out on a slow link, and be sent twice.
-const SLOW_LINK_BYTES_PER_SECOND: u64 = 128 << 10;
+const SLOW_LINK_BYTES_PER_SECOND: u64 = 32 << 10;
 
 /// Creates the [`Connection`]s for openraft.
 pub struct Network(pub Arc<Parts>);
@@ -106,6 +107,7 @@ impl Connection {
         mut request: AppendRequest,
         time: Duration,
     ) -> Rpc<impl Future<Output = AppendResponse> + use<>> {
+        self.parts.giving_way.may_send().await;
         // The follower may apply only what every holder of a lease has heard, so lower the commit index to that.
         request.leader_commit = self.parts.leases.announced_id(request.leader_commit);
         // The follower's response names no entry, but openraft's result must: `previous` after a conflict, and `last`
@@ -204,7 +206,7 @@ impl RaftNetworkV2<Types> for Connection {
         if self.parts.syncs.is_election_undecided() {
             return Err(unreachable("the last election may still wait for slow disks"));
         }
-        self.ask_for_vote(messages::PRE_VOTE, request, option.hard_ttl()).await
+        self.ask_for_pre_vote(request, option.hard_ttl()).await
     }
 
     async fn transfer_leader(
@@ -224,8 +226,12 @@ impl RaftNetworkV2<Types> for Connection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let sent = async {
+            self.parts.giving_way.may_send().await;
+            self.send_snapshot(vote).await
+        };
         tokio::select! {
-            result = self.send_snapshot(vote) => result,
+            result = sent => result,
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
     }
