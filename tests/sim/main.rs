@@ -6,6 +6,7 @@
 //! `sim` checks that a seed replays exactly, then runs the seeds of `KEELFS_SEEDS` (`A..B`), or a few by default;
 //! `sim --seeds A..B` runs these seeds; `sim --bugs [NAME…]` checks that each deliberate bug, or these, are found;
 //! `sim --one SEED` runs one seed in this process, and with `KEELFS_SIM_TRACE` prints every event;
+//! `sim --liveness A..B` runs these seeds of the mode [`world::liveness`], counted from its first seed;
 //! `sim --full-node` and `sim --hung-disk` run only the scripts [`world::full_node`] and [`world::hung_disk`], with which
 //! `sim` begins.
 //!
@@ -88,6 +89,7 @@ fn main() -> ExitCode {
         ["--hung-disk"] => play("a node rejoins after its disk has hung", world::hung_disk::play),
         ["--bugs", names @ ..] => runner::bugs(names),
         ["--seeds", range] => runner::seeds(runner::range(range)),
+        ["--liveness", range] => runner::seeds(world::liveness::seeds(runner::range(range))),
         // Other arguments come from cargo and select single tests, which this program does not have.
         _ => runner::tests(),
     }

@@ -1,4 +1,4 @@
-//! The simulated network: connections with latency, loss, one-way partitions, stalls and resets.
+//! The simulated network: connections with latency, loss, limits of size and rate, one-way partitions, stalls and resets.
 //!
 //! It behaves like TCP. Bytes arrive in order; lost ones arrive late; if they cannot arrive, the connection stalls, and
 //! breaks after the time for which the kernel would retransmit. Different connections do not keep an order between
@@ -26,6 +26,8 @@ const UNACKNOWLEDGED_MS: u64 = 8_000;
 /// How much one direction of a connection holds before its writer has to wait.
 const IN_FLIGHT_MAX: usize = 256 << 10;
 const RETRY_MS: u64 = 20;
+/// The most bytes in a small packet, and in the piece that a connection sends in its turn on a slow link.
+const PACKET_BYTES: usize = 1400;
 
 /// A machine: first the founding nodes, from 1 on, then the client machines, then those for new nodes.
 pub type Host = u64;
@@ -59,6 +61,8 @@ struct Inner {
     impairments: BTreeMap<(Host, Host), Vec<(u64, Impairment)>>,
     /// Faults that have delayed or dropped something.
     effective: BTreeSet<u64>,
+    /// Until which microsecond each slow link is busy.
+    busy_until_us: BTreeMap<(Host, Host), u64>,
 }
 
 /// An impairment of the way from one host to another.
@@ -70,6 +74,12 @@ pub enum Impairment {
     Loss(u64),
     /// The largest additional latency, in milliseconds.
     Delay(u64),
+    /// A constant additional latency, in milliseconds.
+    Distance(u64),
+    /// A write of more than [`PACKET_BYTES`] never arrives, and blocks its connection.
+    SmallPackets,
+    /// So many bytes arrive each second. The connections take turns.
+    Rate(u64),
 }
 
 #[derive(Default)]
@@ -109,6 +119,8 @@ struct Pipe {
     in_flight: usize,
     last_due: u64,
     stuck_since: Option<u64>,
+    /// When the first packet will have crossed a slow link.
+    crossed_at: Option<u64>,
     ended: bool,
     reader_gone: bool,
     writer_broken: bool,
@@ -130,6 +142,7 @@ impl Network {
             due: BinaryHeap::new(),
             impairments: BTreeMap::new(),
             effective: BTreeSet::new(),
+            busy_until_us: BTreeMap::new(),
         };
         Network { inner: Arc::new(Mutex::new(inner)) }
     }
@@ -226,7 +239,8 @@ impl Inner {
         let mut latency = TICK_MS + base + self.rng.below(4);
         for (fault, impairment) in self.impairments.get(&(from, to)).into_iter().flatten() {
             let more = match impairment {
-                Impairment::Cut => 0,
+                Impairment::Cut | Impairment::SmallPackets | Impairment::Rate(_) => 0,
+                Impairment::Distance(ms) => *ms,
                 Impairment::Loss(percent) if self.rng.chance(*percent) => self.rng.between(200, 1500),
                 Impairment::Loss(_) => 0,
                 Impairment::Delay(ms) => self.rng.below(ms + 1),
@@ -249,6 +263,24 @@ impl Inner {
             impairments.filter(|(_, impairment)| *impairment == Impairment::Cut).map(|(fault, _)| *fault).collect();
         self.effective.extend(&by);
         by.is_empty() && self.hosts.get(&to).is_some_and(|state| state.powered)
+    }
+
+    fn impairments(&self, from: Host, to: Host) -> impl Iterator<Item = Impairment> {
+        self.impairments.get(&(from, to)).into_iter().flatten().map(|(_, impairment)| *impairment)
+    }
+
+    /// The largest write that arrives.
+    fn bytes_max(&self, from: Host, to: Host) -> usize {
+        let is_limited = self.impairments(from, to).any(|impairment| impairment == Impairment::SmallPackets);
+        if is_limited { PACKET_BYTES } else { usize::MAX }
+    }
+
+    fn rate(&self, from: Host, to: Host) -> Option<u64> {
+        let rates = self.impairments(from, to).filter_map(|impairment| match impairment {
+            Impairment::Rate(rate) => Some(rate),
+            _ => None,
+        });
+        rates.min()
     }
 
     fn send(&mut self, id: u64, bytes: Vec<u8>) {
@@ -275,7 +307,9 @@ impl Inner {
         }
         let vanished = self.boot(from) != boots.0;
         let unknown = self.boot(to) != boots.1 || pipe.reader_gone;
-        if !self.reachable(from, to) {
+        let bytes_max = self.bytes_max(from, to);
+        let is_too_large = pipe.sent.front().is_some_and(|(_, bytes)| bytes.len() > bytes_max);
+        if !self.reachable(from, to) || is_too_large {
             if vanished {
                 return;
             }
@@ -291,15 +325,45 @@ impl Inner {
         if unknown {
             return self.break_at(id, from, wakers);
         }
-        let Some(pipe) = self.pipes.get_mut(&id) else { return };
-        pipe.stuck_since = None;
-        while pipe.sent.front().is_some_and(|(at, _)| *at <= now) {
-            let Some((_, bytes)) = pipe.sent.pop_front() else { break };
+        let rate = self.rate(from, to);
+        while let Some(bytes) = self.take_arrived(id, now, bytes_max, rate) {
             self.trace.note("net", &[from, to, bytes.len() as u64, crc32c::crc32c(&bytes).into()]);
+            let Some(pipe) = self.pipes.get_mut(&id) else { return };
             pipe.ended |= bytes.is_empty();
             pipe.ready.extend(bytes);
             wakers.extend(pipe.reader.take());
         }
+    }
+
+    /// The next bytes that arrive now. If a write is due but held up, its next delivery is scheduled.
+    fn take_arrived(&mut self, id: u64, now: u64, bytes_max: usize, rate: Option<u64>) -> Option<Vec<u8>> {
+        let pipe = self.pipes.get_mut(&id)?;
+        pipe.stuck_since = None;
+        let (_, bytes) = pipe.sent.front_mut().filter(|(at, _)| *at <= now)?;
+        if bytes.len() > bytes_max {
+            self.schedule(now + RETRY_MS, Event::Deliver(id));
+            return None;
+        }
+        let Some(rate) = rate else { return pipe.sent.pop_front().map(|(_, bytes)| bytes) };
+        let packet_bytes = bytes.len().min(PACKET_BYTES);
+        let Some(crossed_at) = pipe.crossed_at else {
+            // The link may have become free between two ticks.
+            let busy_until_us = self.busy_until_us.entry((pipe.from, pipe.to)).or_default();
+            let start_us = (*busy_until_us).max(now.saturating_sub(TICK_MS) * 1000);
+            *busy_until_us = start_us + packet_bytes as u64 * 1_000_000 / rate;
+            let crossed_at = *busy_until_us / 1000;
+            pipe.crossed_at = Some(crossed_at);
+            self.schedule(crossed_at, Event::Deliver(id));
+            return None;
+        };
+        if now < crossed_at {
+            return None;
+        }
+        pipe.crossed_at = None;
+        if packet_bytes < bytes.len() {
+            return Some(bytes.drain(..packet_bytes).collect());
+        }
+        pipe.sent.pop_front().map(|(_, bytes)| bytes)
     }
 
     /// This host learns that the connection is broken: its writer, and the reader of the other direction.
@@ -365,6 +429,7 @@ impl Pipe {
             in_flight: 0,
             last_due: 0,
             stuck_since: None,
+            crossed_at: None,
             ended: false,
             reader_gone: false,
             writer_broken: false,

@@ -7,6 +7,7 @@
 use crate::clients::{self, History};
 use crate::network::{self, Host, Network};
 use crate::os::{self, Rng};
+use crate::world::liveness;
 use bytes::Bytes;
 use keelfs::log::simulated::{Fired, SimulatedDisk, Survival};
 use keelfs::log::{Log, Options, StorageError, Threading};
@@ -59,6 +60,9 @@ pub fn is_client_machine(host: Host) -> bool {
 /// How many data nodes found the cluster, and how many witnesses join them before the first fault. Every third seed has
 /// witnesses. A fifth of the others has one or two nodes, because a single voter is a majority without any message.
 fn layout(seed: u64) -> (u64, u64) {
+    if liveness::is_seed(seed) {
+        return liveness::layout(seed);
+    }
     match (seed % 9, seed % 10) {
         (2, _) => (2, 1),
         (5, _) => (3, 2),

@@ -86,8 +86,11 @@ impl Sum {
             self.entries,
             self.leaders
         );
-        println!("faults: {}", list(&self.faults));
-        println!("answered during faults: {}", list(&self.during_faults));
+        // The liveness mode does not count these.
+        if !self.during_faults.is_empty() {
+            println!("faults: {}", list(&self.faults));
+            println!("answered during faults: {}", list(&self.during_faults));
+        }
         println!("consequences for nodes: {}", list(&self.consequences));
         match self.unanswered().as_slice() {
             [] => {}

@@ -1,7 +1,7 @@
 //! Starts one process for each seed, several at a time, and sums up their outcomes.
 
 use crate::report::{self, Sum};
-use crate::world::Outcome;
+use crate::world::{Outcome, liveness};
 use keelfs::bugs::Bug;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,6 +11,8 @@ use std::sync::mpsc;
 
 /// Seeds that `cargo test` runs.
 const SEEDS: Range<u64> = 1..11;
+/// The same for the liveness mode.
+const LIVENESS_SEEDS: Range<u64> = 1..11;
 /// Seeds that have found a bug, which it runs too. 234: a removed leader transferred its leadership while its leases
 /// lasted. 685: a new node got a snapshot whose members had all left. 414: beside a dead node, each try to remove a
 /// member took too long.
@@ -213,6 +215,9 @@ pub fn tests() -> ExitCode {
     let given = std::env::var("KEELFS_SEEDS").ok().map(|text| range(&text));
     let regressions = std::thread::spawn(|| REGRESSIONS.into_iter().all(is_clean));
     if !replays_exactly() || !regressions.join().unwrap_or(false) {
+        return ExitCode::FAILURE;
+    }
+    if seeds(liveness::seeds(LIVENESS_SEEDS)) != ExitCode::SUCCESS {
         return ExitCode::FAILURE;
     }
     seeds(given.unwrap_or(SEEDS))

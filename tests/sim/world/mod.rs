@@ -3,9 +3,11 @@
 //! Time passes in ticks. In each tick the network delivers what is due, the nemesis injects its faults, every machine
 //! runs until it is idle, every disk that is not busy executes one batch, and the invariants are checked. The first
 //! phase has faults and tests safety. Then all faults are healed, and everything must finish, which tests liveness.
+//! The runs of the [`liveness`] mode keep some faults forever instead.
 
 pub mod full_node;
 pub mod hung_disk;
+pub mod liveness;
 mod script;
 
 use crate::ballast;
@@ -111,8 +113,9 @@ impl World {
         keelfs::net::dial_through(Rc::new(network.clone()));
         let history = History::new(trace);
         let founders = node::founders(seed);
+        let is_liveness = liveness::is_seed(seed);
         let long_fault = match Rng::new(seed, 5).below(100) {
-            _ if node::voter_count(seed) < NODES => LongFault::None,
+            _ if node::voter_count(seed) < NODES || is_liveness => LongFault::None,
             rare if rare < SPLINTERED_PERCENT => LongFault::Splintered,
             rare if rare < CLIENTS_AWAY_PERCENT => LongFault::ClientsAway,
             rare if rare < BLACKOUT_PERCENT => LongFault::Blackout,
@@ -123,14 +126,15 @@ impl World {
         history.with(|records| (records.locks, records.wants_short_lived) = (locks, long_fault == LongFault::Blackout));
         history.with(|records| records.writes_behind = seed % 2 == 1);
         history.with(|records| records.has_temporaries = matches!(seed % 5, 1 | 2));
-        history.with(|records| records.coordinates = Rng::new(seed, 6).chance(COORDINATES_PERCENT) && !away);
+        let keeps_sessions = !away && !is_liveness;
+        history.with(|records| records.coordinates = Rng::new(seed, 6).chance(COORDINATES_PERCENT) && keeps_sessions);
         let hosts: Vec<Host> = (1..FIRST_NEWCOMER + NEWCOMERS_MAX).collect();
         let safety_ms = *rng.pick(&[14_000, 20_000, 40_000]);
         let safety_ms = if away { AWAY_SAFETY_MS } else { safety_ms };
         let environment = Environment {
             seed,
             network: network.clone(),
-            timing: timing(&mut rng),
+            timing: if is_liveness { Timing::default() } else { timing(&mut rng) },
             history,
             founded: false,
             programs: PROGRAMS,
@@ -154,7 +158,7 @@ impl World {
         };
         (NODES + 1..=NODES + CLIENT_MACHINES).for_each(|host| world.add_client_machine(host));
         world.start_operator();
-        if seed % 4 == 1 && !away {
+        if seed % 4 == 1 && keeps_sessions {
             world.add_sleeper();
         }
         if world.has_ballast() {
@@ -201,7 +205,7 @@ impl World {
 
     fn has_ballast(&self) -> bool {
         let seed = self.environment.seed;
-        seed % 7 == 2 && node::voter_count(seed) >= 3 && self.long_fault == LongFault::None
+        seed % 7 == 2 && node::voter_count(seed) >= 3 && self.long_fault == LongFault::None && !liveness::is_seed(seed)
     }
 
     fn add_ballast(&mut self) {
@@ -222,6 +226,9 @@ impl World {
     }
 
     pub fn run(mut self) -> Outcome {
+        if liveness::is_seed(self.environment.seed) {
+            return self.run_with_lasting_faults();
+        }
         let held = self.play();
         let lost = self.environment.history.with(|records| records.sessions_lost);
         *self.consequences.entry("a lock's session ended".into()).or_default() += lost;

@@ -37,7 +37,10 @@ impl World {
 
     pub(super) fn wait(&mut self, ms: u64) -> Check {
         let end_ms = os::now_ms() + ms;
-        self.until("time passes", |_| os::now_ms() >= end_ms)
+        while os::now_ms() < end_ms {
+            self.tick(false)?;
+        }
+        Ok(())
     }
 
     pub(super) fn until(&mut self, what: &str, holds: impl Fn(&World) -> bool) -> Check {
