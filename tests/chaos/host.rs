@@ -58,6 +58,31 @@ pub fn until(limit: Duration, mut ask: impl FnMut() -> bool) -> bool {
     }
 }
 
+/// Which packets a link loses.
+#[derive(Clone, Copy, Debug)]
+pub enum Loss {
+    Percent(u64),
+    /// As with a wrong MTU.
+    LargePackets,
+    /// All that exceeds the rate which heartbeats need.
+    AboveTrickle,
+}
+
+/// The loss on the way from the first node to the second.
+pub type Way = (u64, u64, Loss);
+
+impl Loss {
+    /// The condition in a rule of nft.
+    fn condition(self) -> String {
+        match self {
+            Loss::Percent(100..) => String::new(),
+            Loss::Percent(percent) => format!("numgen random mod 100 < {percent}"),
+            Loss::LargePackets => "meta length > 1420".into(),
+            Loss::AboveTrickle => "limit rate over 3 kbytes/second".into(),
+        }
+    }
+}
+
 /// A network namespace for each node and a central one for the harness, connected by a bridge in the central one.
 pub struct Network {
     pub nodes: u64,
@@ -102,14 +127,13 @@ impl Network {
         ["nsenter".into(), format!("--net=/run/netns/{}", self.name(node))]
     }
 
-    /// Drop packets at the receiver: `(from, to, percent)`. Replaces earlier rules.
-    pub fn drop_packets(&self, ways: &[(u64, u64, u64)]) {
+    /// Drop packets at the receiver. Replaces earlier rules.
+    pub fn drop_packets(&self, ways: &[Way]) {
         for node in 1..=self.nodes {
-            let rules = ways.iter().filter(|(_, to, _)| *to == node).map(|(from, _, percent)| {
-                let chance =
-                    if *percent >= 100 { String::new() } else { format!("numgen random mod 100 < {percent} ") };
-                format!("    ip saddr {} {chance}counter drop\n", address(*from))
-            });
+            let rules = ways
+                .iter()
+                .filter(|(_, to, _)| *to == node)
+                .map(|(from, _, loss)| format!("    ip saddr {} {} counter drop\n", address(*from), loss.condition()));
             let rules: String = rules.collect();
             let table = format!(
                 "table inet chaos\ndelete table inet chaos\ntable inet chaos {{\n  chain input {{\n    type filter hook input \

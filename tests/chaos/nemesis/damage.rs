@@ -5,7 +5,7 @@ use super::storage::NOTICE_LIMIT;
 use super::{Context, Episode};
 use crate::common::random::Choose;
 use crate::disk::{self, Record, records_of, segments};
-use crate::host;
+use crate::host::{self, Loss};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn kill_and_go_ahead(context: &mut Context) -> Result<u64, String> {
     let (leader, _) = context.cluster.wait_for_leader()?;
     let node = context.nodes_but(&[leader], 1)[0];
     let last = context.cluster.statuses().iter().map(|status| status.replica.last_log).max().unwrap_or(0);
-    context.cluster.network.drop_packets(&[(node, leader, 100)]);
+    context.cluster.network.drop_packets(&[(node, leader, Loss::Percent(100))]);
     std::thread::sleep(UNHEARD);
     context.cluster.kill(node);
     context.cluster.network.drop_packets(&[]);

@@ -7,6 +7,7 @@ mod clock;
 mod damage;
 mod full;
 mod held;
+mod liveness;
 mod members;
 mod network;
 mod processes;
@@ -114,6 +115,11 @@ const fn losing_a_session(nemesis: Nemesis) -> Nemesis {
     Nemesis { errors: SESSION_ENDED, ..nemesis }
 }
 
+/// The mounts outside the majority may be cut off for longer than their sessions live.
+const fn lasting(nemesis: Nemesis) -> Nemesis {
+    outage(losing_a_session(nemesis))
+}
+
 pub const ALL: &[Nemesis] = &[
     wanting(&["expiry", "append", "names"], plain("kill-leader", "1, 29, 31, 32, 33", processes::kill_leader)),
     plain("kill-followers", "2", processes::kill_followers),
@@ -130,6 +136,9 @@ pub const ALL: &[Nemesis] = &[
     filtered("mute-leader", "9", network::mute_leader),
     outage(filtered("ring", "10", network::ring)),
     outage(filtered("lossy", "10", network::lossy)),
+    lasting(filtered("lasting-cuts", "10", liveness::cuts)),
+    lasting(filtered("lasting-mtu", "10", liveness::small_packets)),
+    lasting(filtered("lasting-mixed", "10", liveness::mixed)),
     wanting(&["lock", "names"], losing_a_session(filtered("cut-holder", "34, 46", network::cut_holder))),
     plain("power-one", "6", storage::power_one),
     outage(plain("power-all", "5", storage::power_all)),

@@ -3,9 +3,10 @@
 use super::held::{HeldLock, LostLock};
 use super::{Context, Episode};
 use crate::cluster::NODES_MAX;
+use crate::host::{Loss, Way};
 use std::time::Instant;
 
-type Ways = Vec<(u64, u64, u64)>;
+type Ways = Vec<Way>;
 
 /// Cut the connections between these nodes and the others.
 fn cut(some: &[u64]) -> Ways {
@@ -14,11 +15,15 @@ fn cut(some: &[u64]) -> Ways {
 
 fn pairs(is_cut: impl Fn(u64, u64) -> bool) -> Ways {
     let all = (1..=NODES_MAX).flat_map(|from| (1..=NODES_MAX).map(move |to| (from, to)));
-    all.filter(|(from, to)| from != to && is_cut(*from, *to)).map(|(from, to)| (from, to, 100)).collect()
+    all.filter(|(from, to)| from != to && is_cut(*from, *to)).map(|(from, to)| (from, to, Loss::Percent(100))).collect()
 }
 
 /// Drop packets, wait, and heal. True if anything was dropped.
-fn hold(context: &mut Context, ways: &Ways, during: impl FnOnce(&mut Context) -> Result<(), String>) -> Episode {
+pub(super) fn hold(
+    context: &mut Context,
+    ways: &Ways,
+    during: impl FnOnce(&mut Context) -> Result<(), String>,
+) -> Episode {
     context.cluster.network.drop_packets(ways);
     let held = during(context);
     let dropped = context.cluster.network.dropped();
@@ -57,8 +62,7 @@ pub fn cut_leader_minority(context: &mut Context) -> Episode {
     })
 }
 
-/// The leader can send but not receive. Its heartbeats keep the others from electing a new leader until its connections
-/// break, because nothing is acknowledged.
+/// The leader can send but not receive. Its heartbeats keep the others from electing a new leader until it gives way.
 pub fn one_way(context: &mut Context) -> Episode {
     let (leader, _) = context.cluster.wait_for_leader()?;
     hold(context, &pairs(|_, to| to == leader), |context| {
@@ -93,7 +97,7 @@ pub fn ring(context: &mut Context) -> Episode {
 
 pub fn lossy(context: &mut Context) -> Episode {
     let percent = context.rng.u64(5..=25);
-    let ways = pairs(|_, _| true).into_iter().map(|(from, to, _)| (from, to, percent)).collect();
+    let ways = pairs(|_, _| true).into_iter().map(|(from, to, _)| (from, to, Loss::Percent(percent))).collect();
     hold(context, &ways, |context| {
         context.hold(4000, 8000);
         Ok(())
