@@ -6,8 +6,9 @@
 //! * The leader reaches one follower of four, and another one is down. The last two need the vote of the first.
 //! * The leader's link loses large packets. Heartbeats pass, and entries do not.
 //! * The leader's link is so slow that one write would take many minutes.
+//! * The responses arrive so late that each heartbeat times out. openraft then refuses all proposals.
 //!
-//! So a leader gives way if its links to a majority fail a [test](super::link_test), or if its entries are *overdue*.
+//! So a leader gives way if its links to a majority fail a [test](super::link_test), or if a commit is *overdue*.
 //!
 //! Decision: openraft's `quorum_loss_probe_interval` is off. It mends only the first example. And it makes a leader
 //! quiet as soon as responses are late for one voter lease, which a large write on a slow link can cause.
@@ -32,7 +33,7 @@ use tokio::time::{sleep, timeout};
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A leader that makes progress tests its links after this time.
 const TEST_INTERVAL: Duration = Duration::from_secs(10);
-/// Entries are overdue after this time, plus the time for sending them at [`BYTES_PER_SECOND_MIN`]. Even disks that
+/// A commit is overdue after this time, plus the time for sending the entries at [`BYTES_PER_SECOND_MIN`]. Even disks that
 /// almost hang are faster.
 const OVERDUE_TIME: Duration = HUNG_TIME.saturating_mul(2);
 /// 1 Mbit/s for all followers together, which is half of the slowest link for which keelfs is made.
@@ -68,7 +69,7 @@ struct Watch<'a> {
     stall: Option<Stall>,
 }
 
-/// Entries wait, although a majority could store them.
+/// Nothing is committed, and the links are the likely cause.
 #[derive(Clone, Copy)]
 struct Stall {
     committed: u64,
@@ -92,7 +93,7 @@ impl Watch<'_> {
         let is_stalled = self.update_stall();
         if self.is_overdue() {
             self.stall = None;
-            return self.give_way("its links are too slow for its entries", pending::<()>()).await;
+            return self.give_way("its links are so slow that it commits nothing", pending::<()>()).await;
         }
 
         let is_suspect = is_stalled || !link_test::has_prompt_majority(parts, timing);
@@ -109,6 +110,7 @@ impl Watch<'_> {
             return;
         }
         self.tested_at = None;
+        self.congested.clear();
         self.stall = None;
         link_test::forget_connections(parts);
         let why = "it cannot exchange data with a majority: nodes are down, or links are cut, are very slow, or lose \
@@ -119,10 +121,19 @@ impl Watch<'_> {
 
     /// Returns whether the stall of the last check has lasted.
     fn update_stall(&mut self) -> bool {
-        let waiting = link_test::waiting_after(self.parts).filter(|committed| self.can_majority_store(*committed));
-        let lasting = self.stall.filter(|stall| Some(stall.committed) == waiting);
-        self.stall = lasting.or(waiting.map(|committed| Stall { committed, since: Instant::now() }));
+        let committed = self.committed_if_stalled();
+        let lasting = self.stall.filter(|stall| Some(stall.committed) == committed);
+        self.stall = lasting.or(committed.map(|committed| Stall { committed, since: Instant::now() }));
         lasting.is_some()
+    }
+
+    /// The commit index, if changes wait for the links: as entries, or because they cannot even be proposed.
+    fn committed_if_stalled(&self) -> Option<u64> {
+        let (committed, last) = self.parts.metrics.read(|metrics| (metrics.local_committed, metrics.last_log_index));
+        let committed = committed.map_or(0, |id| id.index);
+        let do_entries_wait = last > Some(committed) && self.can_majority_store(committed);
+        let are_responses_late = !self.congested.is_empty() && !link_test::has_prompt_majority(self.parts, self.timing);
+        (do_entries_wait || are_responses_late).then_some(committed)
     }
 
     /// Whether a majority needs only the entries after `committed`. Otherwise changes wait for a disk, or for a node that
@@ -137,13 +148,14 @@ impl Watch<'_> {
 
     fn is_overdue(&self) -> bool {
         let Some(Stall { committed, since }) = self.stall else { return false };
-        // This node was elected again, so the others were no better. On a network that is slow everywhere, further
-        // elections would only keep the entries from ever arriving.
-        if self.parts.giving_way.recent_term().is_some_and(|term| term != self.leader) {
-            return false;
-        }
         // The first request commits something.
         let request_bytes = self.parts.log.bytes_since(committed).min(APPEND_BYTES_MAX as u64);
+        // If this node was elected again, the others were no better. On a network that is slow everywhere, further
+        // elections would only keep the entries from ever arriving.
+        let is_elected_again = self.parts.giving_way.recent_term().is_some_and(|term| term != self.leader);
+        if is_elected_again && request_bytes > 0 {
+            return false;
+        }
         let followers = self.parts.peers.others().len() as u64;
         since.elapsed() > OVERDUE_TIME + Duration::from_secs(request_bytes * followers / BYTES_PER_SECOND_MIN)
     }

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 /// The body of an echo. It fills a packet even on a network with jumbo frames.
 static PADDING: [u8; 10 << 10] = [0; _];
-/// Raft sends nothing else on a node's links of this purpose.
+/// Only such tests use a node's links of this purpose.
 const ECHO_LINK: Purpose = Purpose::Client;
 /// How long an echo may take. At 2 Mbit/s, it takes about a second beside the entries for four followers.
 pub const ECHO_TIME: Duration = Duration::from_secs(5);
@@ -29,8 +29,8 @@ pub const ECHO_TIME: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Passed {
     Sound,
-    /// The leader's own entries may fill the queue of a router, which delays all packets by seconds. An echo then
-    /// proves nothing, and only the progress of these entries tells whether the link is good enough.
+    /// Responses arrive, but later than a heartbeat may take. A large write causes that for a while, if it fills the
+    /// queue of a router. So only the leader's progress tells whether the link is good enough.
     Congested,
 }
 
@@ -60,14 +60,6 @@ pub fn has_prompt_majority(parts: &Parts, timing: Timing) -> bool {
     acknowledged.is_some_and(|sent| sent.into_inner().elapsed() < timing.election_max)
 }
 
-/// The commit index, if later entries are waiting.
-pub fn waiting_after(parts: &Parts) -> Option<u64> {
-    parts.metrics.read(|metrics| {
-        let committed = metrics.local_committed.map_or(0, |id| id.index);
-        (metrics.last_log_index > Some(committed)).then_some(committed)
-    })
-}
-
 /// Resolves when the link to `node` has passed the test.
 async fn passes(parts: &Parts, node: NodeId, timing: Timing) -> (NodeId, Passed) {
     tokio::select! {
@@ -81,35 +73,23 @@ async fn until_sound(parts: &Parts, node: NodeId, timing: Timing) {
     while !echoes(parts, node, ECHO_LINK, &PADDING, ECHO_TIME).await {
         sleep(timing.heartbeat).await;
     }
-    while !is_prompt(parts, node, timing).await {
+    // Followers with hung disks refuse heartbeats, which is no fault of the link. So measure the link itself.
+    while !has_prompt_majority(parts, timing) && !echoes(parts, node, Purpose::Control, &[], 2 * timing.heartbeat).await
+    {
         sleep(timing.heartbeat).await;
     }
 }
 
-/// Resolves when entries wait, and `node` responds to a small message, but later than a heartbeat may take.
 async fn until_congested(parts: &Parts, node: NodeId, timing: Timing) {
     loop {
+        // Most tests have ended by then.
         sleep(timing.heartbeat).await;
-        if waiting_after(parts).is_none() {
-            continue;
-        }
         let sent = std::time::Instant::now();
         let has_responded = echoes(parts, node, Purpose::Control, &[], ECHO_TIME).await;
         if has_responded && sent.elapsed() > 2 * timing.heartbeat {
             return;
         }
     }
-}
-
-/// Whether the round trip to `node` is short enough. A link can deliver everything, but so late that each heartbeat
-/// times out. The leader then refuses all changes, and still keeps the followers from voting.
-async fn is_prompt(parts: &Parts, node: NodeId, timing: Timing) -> bool {
-    // A delay that the leader's own entries cause ends by itself.
-    if has_prompt_majority(parts, timing) || waiting_after(parts).is_some() {
-        return true;
-    }
-    // A voter with a hung disk refuses heartbeats, which is no fault of the link.
-    echoes(parts, node, Purpose::Control, &[], 2 * timing.heartbeat).await
 }
 
 /// Whether `node` responds to an echo with this body within `time`.
