@@ -3,7 +3,7 @@
 //! election can succeed. So each node *probes* its links, and `keelfs status` combines the results of all nodes.
 //!
 //! A probe is larger than one packet, because a link with a wrong MTU passes heartbeats, but no data. Such a link
-//! blocks the probe's connection, so nothing else uses that connection.
+//! blocks the probe's connection, so only the leader's test of its links shares that connection.
 //!
 //! The results serve only monitoring, and the commands that stop a node on purpose. Raft does not depend on them.
 

@@ -3,7 +3,7 @@
 //! Heartbeats are small, so they pass a link that loses large packets, as a tunnel with a wrong MTU does. The leader
 //! may not notice such a link by itself either: if a follower forwards a write, no byte of it arrives. So the leader
 //! sends each voter an *echo*, a message of several packets, which the voter sends back. An echo touches no disk, and
-//! has a connection of its own. So it waits neither for a slow disk nor behind a large write.
+//! shares no connection with entries. So it waits neither for a slow disk nor behind a large write.
 
 use crate::base::settings::Timing;
 use crate::parts::Parts;
@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 /// The body of an echo. It fills a packet even on a network with jumbo frames.
 static PADDING: [u8; 10 << 10] = [0; _];
-/// Only such tests use a node's links of this purpose.
+/// Only echoes and [probes](crate::members::connectivity) use a node's links of this purpose.
 const ECHO_LINK: Purpose = Purpose::Client;
 /// How long an echo may take. At 2 Mbit/s, it takes about a second beside the entries for four followers.
 pub const ECHO_TIME: Duration = Duration::from_secs(5);
