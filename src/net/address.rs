@@ -163,13 +163,22 @@ impl NodeAddress {
     /// Resolve the current IP address. This blocks, for some seconds if DNS does not respond. If the name has several
     /// addresses, a link to the returned one tries them all.
     pub fn resolve_blocking(&self) -> Result<SocketAddr, LookupError> {
-        let (host, port) = match self {
-            NodeAddress::At(address) => return Ok(*address),
-            NodeAddress::Named { host, port } => (host, *port),
-        };
-        let failed = |why: String| LookupError { host: host.clone(), why };
-        let found = (host.as_str(), port).to_socket_addrs().map_err(|e| failed(reason(&e)))?;
-        dial::record(&self.to_string(), found.as_slice()).ok_or_else(|| failed("no address found".into()))
+        dial::record(&self.to_string(), &self.found_addresses()?)
+            .ok_or_else(|| self.not_found("no address found".into()))
+    }
+
+    fn found_addresses(&self) -> Result<Vec<SocketAddr>, LookupError> {
+        match self {
+            NodeAddress::At(address) => Ok(vec![*address]),
+            NodeAddress::Named { host, port } => {
+                let found = (host.as_str(), *port).to_socket_addrs().map_err(|why| self.not_found(reason(&why)))?;
+                Ok(found.collect())
+            }
+        }
+    }
+
+    fn not_found(&self, why: String) -> LookupError {
+        LookupError { host: self.host(), why }
     }
 
     /// Like [`resolve_blocking`](Self::resolve_blocking), but on another thread.
@@ -297,8 +306,8 @@ impl NodeList {
         let mut found = Vec::new();
         let mut last_error = None;
         for node in &self.0 {
-            match node.resolve_blocking() {
-                Ok(address) => found.push(address),
+            match node.found_addresses() {
+                Ok(addresses) => found.extend(dial::record_given(&node.to_string(), &addresses)),
                 Err(why) => last_error = Some(why),
             }
         }

@@ -8,6 +8,10 @@
 //! 2. After 250 ms without a response, the IPv6 address is dialed too, and connects.
 //! 3. The next connection begins with the IPv6 address.
 //!
+//! All connections to one main address must reach the same node. Otherwise a client would cache one node's answers under
+//! another node's lease. The name of a member means one node, but a name that a user gives may lead to several, as with
+//! round robin in DNS. So such a name [never switches](record_given) between its addresses.
+//!
 //! The records belong to the process, as the names do. Another process needs [all addresses](all_addresses).
 
 use futures_util::StreamExt;
@@ -37,6 +41,8 @@ struct Host {
     addresses: Vec<SocketAddr>,
     /// The address of the last connection.
     working: Option<SocketAddr>,
+    /// All addresses certainly lead to the same node.
+    is_one_node: bool,
 }
 
 impl Host {
@@ -47,13 +53,36 @@ impl Host {
         addresses
     }
 
+    /// The only address that may be dialed, if there is one.
+    fn pinned(&self) -> Option<SocketAddr> {
+        self.working.filter(|_| !self.is_one_node)
+    }
+
     fn has_exactly(&self, addresses: &[SocketAddr]) -> bool {
         self.addresses.len() == addresses.len() && addresses.iter().all(|address| self.addresses.contains(address))
     }
 }
 
-/// Record what a lookup of `name` has found, and return its main address. `None`: it has found nothing.
+/// Record what a lookup of a member's name has found, and return its main address. `None`: it has found nothing.
 pub(super) fn record(name: &str, found: &[SocketAddr]) -> Option<SocketAddr> {
+    let main = record_addresses(name, found);
+    if let Some(host) = NAMES.lock().get_mut(name) {
+        host.is_one_node = true;
+    }
+    main
+}
+
+/// Like [`record`], for a name that a user has given. One address of each protocol usually means one machine, so these
+/// get one main address, which stays with the first that works. Further addresses count as further nodes.
+pub(super) fn record_given(name: &str, found: &[SocketAddr]) -> Vec<SocketAddr> {
+    let addresses = by_preference(found);
+    match addresses[..] {
+        [one, other] if one.is_ipv6() != other.is_ipv6() => Vec::from_iter(record_addresses(name, found)),
+        _ => addresses,
+    }
+}
+
+fn record_addresses(name: &str, found: &[SocketAddr]) -> Option<SocketAddr> {
     let addresses = by_preference(found);
     let mut names = NAMES.lock();
     let former = names.remove(name);
@@ -67,7 +96,9 @@ pub(super) fn record(name: &str, found: &[SocketAddr]) -> Option<SocketAddr> {
     let former_main = former.as_ref().map(|host| host.main).filter(|main| addresses.contains(main));
     let first_free = addresses.iter().copied().find(|address| !is_taken(*address));
     let main = former_main.or(first_free).unwrap_or(first);
-    names.insert(name.to_owned(), Host { main, addresses, working: former.and_then(|host| host.working) });
+    let working = former.as_ref().and_then(|host| host.working).filter(|working| addresses.contains(working));
+    let is_one_node = former.is_some_and(|host| host.is_one_node);
+    names.insert(name.to_owned(), Host { main, addresses, working, is_one_node });
     Some(main)
 }
 
@@ -99,6 +130,9 @@ pub fn all_addresses(main: SocketAddr) -> Vec<SocketAddr> {
 /// Connect to any address that this main address stands for.
 pub(super) async fn connect(main: SocketAddr) -> Result<TcpStream> {
     let Some(host) = host_at(main) else { return TcpStream::connect(main).await };
+    if let Some(pinned) = host.pinned() {
+        return TcpStream::connect(pinned).await;
+    }
     let connected = connect_to_first(main, host.in_order(), host.working).await;
     if connected.is_err() && host.working.is_some() {
         // The working address may have refused, which has ended the attempt. If a firewall was the reason, this search
@@ -128,8 +162,9 @@ async fn connect_to_first(
         let patience = if are_all_dialed { REFUSED_AFTER } else { NEXT_AFTER };
         match timeout(patience, attempts.next()).await {
             Ok(Some((address, Ok(stream)))) => {
-                record_working(main, address);
-                return Ok(stream);
+                // Another connection may have pinned another address meanwhile.
+                let chosen = record_working(main, address);
+                return if chosen == address { Ok(stream) } else { TcpStream::connect(chosen).await };
             }
             Ok(Some((address, Err(error)))) if is_refusal(&error) && Some(address) == working => return Err(error),
             Ok(Some((_, Err(error)))) if is_refusal(&error) || failure.is_none() => failure = Some(error),
@@ -142,10 +177,14 @@ async fn connect_to_first(
     Err(failure.unwrap_or_else(|| ErrorKind::AddrNotAvailable.into()))
 }
 
-fn record_working(main: SocketAddr, address: SocketAddr) {
-    for host in NAMES.lock().values_mut().filter(|host| host.main == main) {
-        host.working = Some(address);
+/// Records that `address` works, unless another address is pinned. Returns the address to use.
+fn record_working(main: SocketAddr, address: SocketAddr) -> SocketAddr {
+    let mut names = NAMES.lock();
+    let chosen = names.values().find(|host| host.main == main).and_then(Host::pinned).unwrap_or(address);
+    for host in names.values_mut().filter(|host| host.main == main) {
+        host.working = Some(chosen);
     }
+    chosen
 }
 
 #[cfg(test)]
@@ -167,6 +206,23 @@ mod tests {
         }
         assert_eq!([all_addresses(shared), all_addresses(two)], [[shared, one], [shared, two]]);
         assert_eq!(all_addresses(look_up("two.test", &[two])), [two], "the name has lost an address");
+    }
+
+    #[tokio::test]
+    async fn a_given_name_never_leads_to_two_nodes() {
+        let several = ["127.0.9.4:1", "127.0.9.5:1"].map(|text| text.parse().unwrap());
+        assert_eq!(record_given("round-robin.test", &several), several);
+        assert_eq!(all_addresses(several[0]), [several[0]]);
+
+        let first = TcpListener::bind("127.0.9.6:0").await.unwrap();
+        let second = TcpListener::bind("127.0.9.7:0").await.unwrap();
+        let mapped = format!("[::ffff:127.0.9.7]:{}", second.local_addr().unwrap().port());
+        let addresses = [first.local_addr().unwrap(), mapped.parse().unwrap()];
+        let [main] = record_given("dual.test", &addresses)[..] else { panic!("one main address") };
+        assert_eq!(connect(main).await.unwrap().peer_addr().unwrap(), addresses[0]);
+        assert_eq!(record_working(main, addresses[1]), addresses[0]);
+        drop(first);
+        assert_eq!(connect(main).await.unwrap_err().kind(), ErrorKind::ConnectionRefused);
     }
 
     #[tokio::test]
