@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 const PAGE: &str = "tests/FAULTS.md";
-const ROWS: usize = 78;
+const ROWS: usize = 82;
 /// The first words of a cell that names no test.
 const NO_TEST: &str = "not shown:";
 const MACHINES: &str = "tests/machines";
