@@ -16,6 +16,7 @@
 use crate::state::records::Session;
 use crate::state::{Entry, State};
 use crate::{ClusterTime, Command, Ino, LossCause, Outcome, Refusal, Reply, Request, Sequence, SessionId};
+use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::{ENDED_SESSIONS_MAX, SESSION_LABEL_BYTES_MAX, SESSION_LIFETIMES_NS, SESSIONS_MAX};
 
 impl State {
@@ -83,6 +84,16 @@ impl State {
             session.kept = session.kept.saturating_add(1);
             self.put_session(id, session);
         }
+    }
+
+    /// The result of this request, if it has been executed, and its session lasts.
+    pub fn kept_reply(&self, request: &Request) -> Option<&Outcome> {
+        // `Queued` commands have numbers of their own. `Bug::NoDedup` is a deliberate bug that the tests must find.
+        let is_queued = matches!(request.command, Command::Queued(_));
+        if is_queued || !self.session_exists(request.session) || bugs::is_enabled(Bug::NoDedup) {
+            return None;
+        }
+        self.replies.get(&(request.session, request.sequence))
     }
 
     /// Execute `KeepAlive`. The session is renewed already, as by any request.

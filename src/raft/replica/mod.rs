@@ -46,6 +46,7 @@ use keelfs_net::{NodeId, Start};
 use keelfs_protocol::{Comparison, TryError};
 use openraft::RaftMetrics;
 use openraft::errors::Fatal;
+use proposals::pending::Pending;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -78,6 +79,7 @@ pub struct ReplicaInner {
     pub(super) barrier: Barrier,
     /// The bodies of such refused attempts. The client's next attempt then sends only the command, without the body.
     pub(super) late_bodies: LateBodies,
+    pub(super) pending: Pending,
     /// Locked while a new leader sets `clock`, so that only one proposal does that.
     pub(super) beginning: tokio::sync::Mutex<()>,
     /// Receives the leader's Raft snapshots.

@@ -91,6 +91,7 @@ impl Replica {
             clock: Clock::default(),
             barrier: Default::default(),
             late_bodies: Default::default(),
+            pending: Default::default(),
             beginning: Mutex::default(),
             installer: Installer::default(),
             append_queue: Default::default(),

@@ -22,6 +22,28 @@ async fn a_commit_index_is_ignored_only_if_another_follows_and_nobody_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_gets_no_second_entry() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.set_election_timeouts(false).await;
+    let leader = cluster.leader().await;
+    cluster.nodes.iter().for_each(|node| node.is_far.store(true, Relaxed));
+    let request = cluster.request(Command::KeepAlive { closed: Vec::new() });
+    let last_index = || leader.parts.log.state().last.unwrap().index;
+    let before = last_index();
+
+    let attempt = || leader.propose(request.clone(), Bytes::new());
+    let first = tokio::spawn({
+        let (leader, request) = (leader.clone(), request.clone());
+        async move { leader.propose(request, Bytes::new()).await }
+    });
+    until("the entry is appended", || last_index() > before).await;
+    first.abort();
+    assert_eq!(attempt().await, Ok(Ok(Reply::Done)));
+    assert_eq!(attempt().await, Ok(Ok(Reply::Done)));
+    assert_eq!(last_index(), before + 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_missed_purged_entries_gets_a_snapshot() {
     let mut cluster = Cluster::start(3).await;
     let early = cluster.put("early", body(1, 200_000)).await;

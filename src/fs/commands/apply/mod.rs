@@ -21,7 +21,6 @@ use crate::state::events::Events;
 use crate::state::locks::TOKENS_FORMAT;
 use crate::state::{Entry, State};
 use crate::{Command, LockHolder, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
-use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::{BODY_BYTES_MAX, SESSION_OUTSTANDING_MAX};
 
 /// The session id in a request that belongs to no session.
@@ -128,13 +127,11 @@ impl State {
             return self.apply_queued(entry, queued);
         }
 
-        // Execute the request at most once. `Bug::NoDedup` is a deliberate bug that the tests must find.
+        // Execute the request at most once.
         if request.sequence < session.first_outstanding {
             return Err(Refusal::GivenUp);
         }
-        if let Some(kept) = self.replies.get(&(request.session, request.sequence))
-            && !bugs::is_enabled(Bug::NoDedup)
-        {
+        if let Some(kept) = self.kept_reply(request) {
             return kept.clone();
         }
         if session.kept as usize >= SESSION_OUTSTANDING_MAX {
