@@ -6,9 +6,10 @@
 //! * The leader reaches one follower of four, and another one is down. The last two need the vote of the first.
 //! * The leader's link loses large packets. Heartbeats pass, and entries do not.
 //! * The leader's link is so slow that one write would take many minutes.
-//! * The responses arrive so late that each heartbeat times out. openraft then refuses all proposals.
+//! * The responses take seconds. Changes then crawl, or openraft refuses all proposals because heartbeats time out.
 //!
-//! So a leader gives way if its links to a majority fail a [test](super::link_test), or if a commit is *overdue*.
+//! So a leader gives way if its links to a majority fail a [test](super::link_test). It also gives way if nothing is
+//! committed, or the links stay congested, for longer than its entries explain.
 //!
 //! Decision: openraft's `quorum_loss_probe_interval` is off. It mends only the first example. And it makes a leader
 //! quiet as soon as responses are late for one voter lease, which a large write on a slow link can cause.
@@ -33,8 +34,8 @@ use tokio::time::{sleep, timeout};
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A leader that makes progress tests its links after this time.
 const TEST_INTERVAL: Duration = Duration::from_secs(10);
-/// A commit is overdue after this time, plus the time for sending the entries at [`BYTES_PER_SECOND_MIN`]. Even disks that
-/// almost hang are faster.
+/// A stall may last this long, plus the time for sending the entries at [`BYTES_PER_SECOND_MIN`]. Even disks that almost
+/// hang are faster.
 const OVERDUE_TIME: Duration = HUNG_TIME.saturating_mul(2);
 /// 1 Mbit/s for all followers together, which is half of the slowest link for which keelfs is made.
 const BYTES_PER_SECOND_MIN: u64 = 125_000;
@@ -44,9 +45,7 @@ pub async fn run(parts: Arc<Parts>, timing: Timing) -> ! {
     loop {
         until_next(CHECK_INTERVAL).await;
         if let Some(leader) = replaceable_leader(&parts) {
-            Watch { parts: &parts, timing, leader, tested_at: None, congested: BTreeSet::new(), stall: None }
-                .run()
-                .await;
+            Watch { parts: &parts, timing, leader, observed: Observed::default() }.run().await;
         }
     }
 }
@@ -57,21 +56,30 @@ fn replaceable_leader(parts: &Parts) -> Option<LeaderId> {
     parts.voters().have_majority(|node| node != parts.own).then_some(leader)
 }
 
-/// What a leader has observed in its term.
+/// Watches the links during one term.
 struct Watch<'a> {
     parts: &'a Parts,
     timing: Timing,
     leader: LeaderId,
+    observed: Observed,
+}
+
+/// What a leader has observed since it was elected, or last gave way.
+#[derive(Default)]
+struct Observed {
     /// When the links last passed the test.
     tested_at: Option<Instant>,
     /// The voters whose links were congested in that test. Their heartbeats time out, although entries may arrive.
     congested: BTreeSet<NodeId>,
-    stall: Option<Stall>,
+    /// Nothing is committed, and the links are the likely cause.
+    stall: Option<Delay>,
+    /// Each test finds congested links, and the entries are too few to fill them.
+    congestion: Option<Delay>,
 }
 
-/// Nothing is committed, and the links are the likely cause.
+/// When a delay has begun, and the commit index at that time.
 #[derive(Clone, Copy)]
-struct Stall {
+struct Delay {
     committed: u64,
     since: Instant,
 }
@@ -91,27 +99,27 @@ impl Watch<'_> {
     async fn check(&mut self) {
         let (parts, timing) = (self.parts, self.timing);
         let is_stalled = self.update_stall();
+        self.update_congestion();
         if self.is_overdue() {
-            self.stall = None;
-            return self.give_way("its links are so slow that it commits nothing", pending::<()>()).await;
+            self.observed = Observed::default();
+            return self.give_way("its links are too slow", pending::<()>()).await;
         }
 
-        let is_suspect = is_stalled || !link_test::has_prompt_majority(parts, timing);
-        let is_due = self.tested_at.is_none_or(|at| at.elapsed() >= TEST_INTERVAL);
+        let is_congested = !self.observed.congested.is_empty();
+        let is_suspect = is_stalled || is_congested || !link_test::has_prompt_majority(parts, timing);
+        let is_due = self.observed.tested_at.is_none_or(|at| at.elapsed() >= TEST_INTERVAL);
         if !is_suspect && !is_due {
             return;
         }
         if let Ok(congested) = timeout(ECHO_TIME, link_test::majority_passes(parts, timing)).await {
-            self.congested = congested;
-            self.tested_at = Some(Instant::now());
-            if !is_suspect {
+            if !is_suspect && congested.is_empty() {
                 parts.giving_way.record_recovery(self.leader);
             }
+            self.observed.congested = congested;
+            self.observed.tested_at = Some(Instant::now());
             return;
         }
-        self.tested_at = None;
-        self.congested.clear();
-        self.stall = None;
+        self.observed = Observed::default();
         link_test::forget_connections(parts);
         let why = "it cannot exchange data with a majority: nodes are down, or links are cut, are very slow, or lose \
                    large packets (MTU)";
@@ -119,21 +127,30 @@ impl Watch<'_> {
         self.give_way(why, link_test::majority_passes(parts, timing)).await;
     }
 
+    /// A delay that begins now.
+    fn new_delay(&self) -> Delay {
+        let committed = self.parts.metrics.read(|metrics| metrics.local_committed);
+        Delay { committed: committed.map_or(0, |id| id.index), since: Instant::now() }
+    }
+
     /// Returns whether the stall of the last check has lasted.
     fn update_stall(&mut self) -> bool {
-        let committed = self.committed_if_stalled();
-        let lasting = self.stall.filter(|stall| Some(stall.committed) == committed);
-        self.stall = lasting.or(committed.map(|committed| Stall { committed, since: Instant::now() }));
+        let new = self.new_delay();
+        let last = self.parts.metrics.read(|metrics| metrics.last_log_index);
+        let do_entries_wait = last > Some(new.committed) && self.can_majority_store(new.committed);
+        let lasting = self.observed.stall.filter(|stall| do_entries_wait && stall.committed == new.committed);
+        self.observed.stall = lasting.or(do_entries_wait.then_some(new));
         lasting.is_some()
     }
 
-    /// The commit index, if changes wait for the links: as entries, or because they cannot even be proposed.
-    fn committed_if_stalled(&self) -> Option<u64> {
-        let (committed, last) = self.parts.metrics.read(|metrics| (metrics.local_committed, metrics.last_log_index));
-        let committed = committed.map_or(0, |id| id.index);
-        let do_entries_wait = last > Some(committed) && self.can_majority_store(committed);
-        let are_responses_late = !self.congested.is_empty() && !link_test::has_prompt_majority(self.parts, self.timing);
-        (do_entries_wait || are_responses_late).then_some(committed)
+    fn update_congestion(&mut self) {
+        let is_unexplained = |delay: &Delay| {
+            let bytes = self.parts.log.bytes_since(delay.committed);
+            delay.since.elapsed() > self.sending_time(bytes)
+        };
+        let lasting = self.observed.congestion.filter(is_unexplained);
+        let is_congested = !self.observed.congested.is_empty();
+        self.observed.congestion = is_congested.then(|| lasting.unwrap_or_else(|| self.new_delay()));
     }
 
     /// Whether a majority needs only the entries after `committed`. Otherwise changes wait for a disk, or for a node that
@@ -141,23 +158,33 @@ impl Watch<'_> {
     fn can_majority_store(&self, committed: u64) -> bool {
         let parts = self.parts;
         let metrics = parts.metrics.now();
-        let mut able = &able_voters(parts, &metrics) | &self.congested;
+        let mut able = &able_voters(parts, &metrics) | &self.observed.congested;
         able.retain(|node| *node == parts.own || progress::matched(&metrics, *node) >= Some(committed));
         parts.voters().have_majority(|node| able.contains(&node))
     }
 
     fn is_overdue(&self) -> bool {
-        let Some(Stall { committed, since }) = self.stall else { return false };
-        // The first request commits something.
-        let request_bytes = self.parts.log.bytes_since(committed).min(APPEND_BYTES_MAX as u64);
+        // A stall ends with the first request, which commits something.
+        let has_stalled = self.observed.stall.is_some_and(|stall| self.lasts_too_long(stall, APPEND_BYTES_MAX as u64));
+        has_stalled || self.observed.congestion.is_some_and(|congestion| self.lasts_too_long(congestion, u64::MAX))
+    }
+
+    /// Whether the delay is longer than sending its entries explains, of which at most `bytes_max` count.
+    fn lasts_too_long(&self, delay: Delay, bytes_max: u64) -> bool {
+        let bytes = self.parts.log.bytes_since(delay.committed).min(bytes_max);
         // If this node was elected again, the others were no better. On a network that is slow everywhere, further
         // elections would only keep the entries from ever arriving.
         let is_elected_again = self.parts.giving_way.recent_term().is_some_and(|term| term != self.leader);
-        if is_elected_again && request_bytes > 0 {
+        if is_elected_again && bytes > 0 {
             return false;
         }
+        delay.since.elapsed() > OVERDUE_TIME + self.sending_time(bytes)
+    }
+
+    /// How long the entries with so many bytes may take to reach all followers.
+    fn sending_time(&self, bytes: u64) -> Duration {
         let followers = self.parts.peers.others().len() as u64;
-        since.elapsed() > OVERDUE_TIME + Duration::from_secs(request_bytes * followers / BYTES_PER_SECOND_MIN)
+        Duration::from_secs(bytes * followers / BYTES_PER_SECOND_MIN)
     }
 
     /// Be quiet for a while, or until `recovery` resolves.

@@ -74,8 +74,7 @@ async fn until_sound(parts: &Parts, node: NodeId, timing: Timing) {
         sleep(timing.heartbeat).await;
     }
     // Followers with hung disks refuse heartbeats, which is no fault of the link. So measure the link itself.
-    while !has_prompt_majority(parts, timing) && !echoes(parts, node, Purpose::Control, &[], 2 * timing.heartbeat).await
-    {
+    while !echoes(parts, node, Purpose::Control, &[], 2 * timing.heartbeat).await {
         sleep(timing.heartbeat).await;
     }
 }

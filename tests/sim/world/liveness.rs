@@ -30,7 +30,7 @@ use tokio::time::sleep;
 const FIRST_SEED: u64 = 1_000_000_000;
 /// The time that Q1 promises.
 const BOUND_MS: u64 = 60_000;
-/// So many writes of each mount must succeed, each within the bound, because the first ones may precede a bad leader.
+/// So many writes of each mount must succeed, because the first ones may precede a bad leader.
 const WRITES: usize = 3;
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 const WRITE_TIME: Duration = keelfs::timing::DEFAULT_TIMEOUT;
@@ -183,15 +183,13 @@ impl World {
     fn demand_progress(&mut self, writers: &[Writer]) -> Check {
         let healed_ms = os::now_ms();
         writers.iter().for_each(|writer| writer.successes.lock().clear());
-        while writers.iter().any(|writer| writer.successes.lock().len() < WRITES) {
-            let last_ms = |writer: &Writer| writer.successes.lock().last().copied().unwrap_or(healed_ms);
-            if let Some(late) = writers.iter().find(|writer| os::now_ms() > last_ms(writer) + BOUND_MS) {
+        while let Some(late) = writers.iter().find(|writer| writer.successes.lock().len() < WRITES) {
+            if os::now_ms() > healed_ms + BOUND_MS {
+                let (host, count, leader) = (late.host, late.successes.lock().len(), leader(&self.nodes));
                 return Err(format!(
-                    "liveness: a majority is connected, but its mount on host {} has made no write for {} s; the \
-                     leader is {:?}",
-                    late.host,
-                    BOUND_MS / 1000,
-                    leader(&self.nodes)
+                    "liveness: {} s after a majority was connected, its mount on host {host} has made {count} writes; \
+                     the leader is {leader:?}",
+                    BOUND_MS / 1000
                 ));
             }
             self.tick(false)?;
@@ -225,7 +223,7 @@ impl World {
                 self.impair_both_ways(first_leader, &followers, Impairment::Rate(share));
                 // A larger body would not fit into a simulated segment.
                 let body = Bytes::from(piece().repeat(3));
-                for host in [first_leader, followers[0]] {
+                for host in [first_leader, first_leader, first_leader, followers[0]] {
                     self.start_writer(host, body.clone());
                 }
             }
