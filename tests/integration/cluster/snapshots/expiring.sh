@@ -32,6 +32,16 @@ is good cat mnt1/app/config
 keelfs snapshot restore s /app --replace --delete-expiring
 is '' ls mnt1/app/uploads
 
+# The same holds for an empty directory.
+mkdir mnt1/app/spool
+keelfs ttl /app/spool 30d
+keelfs snapshot create t
+keelfs backup /app --snapshot t --to t.tar
+refused 'would delete /app/spool' keelfs snapshot restore t /app --replace
+refused 'would delete /app/spool' keelfs restore t.tar /app --replace
+keelfs snapshot restore t /app --replace --delete-expiring
+test ! -e mnt1/app/spool
+
 # A rollback does undo the creation of an expiring file, and the move of a file that the snapshot has.
 echo data | keelfs write /app/uploads/new --ttl 30d
 mv mnt1/outside mnt1/app/uploads
