@@ -27,7 +27,7 @@ pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
         let mut found = vec![of_storage(report), of_replica(report, roster), of_crashes(report)];
         // A node that cannot use its data directory may seem full too, but advice about space would mislead.
         if !report.has_storage_fault() {
-            found.extend([of_witness(report), of_space(report)]);
+            found.extend([of_witness(report, reports), of_space(report)]);
         }
         found.push(of_mount(report));
         problems.extend(found.into_iter().flatten().map(|problem| problem.at(report.id)));
@@ -157,7 +157,7 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
 /// A *witness* is a voter that keeps file data only until enough other nodes, the *data nodes*, have it. While a data
 /// node is away, the witness keeps the new data in its place, and so fills up. That is only a notice while the witness
 /// has at least as much space free as it keeps, and at least [`LOW_BYTES`]. Otherwise it is a warning.
-fn of_witness(report: &NodeReport) -> Option<Problem> {
+fn of_witness(report: &NodeReport, all: &[NodeReport]) -> Option<Problem> {
     let witness = report.witness.as_ref()?;
     let free = report.free_bytes?;
     // `burden` is a phrase such as "keeps 3G for node 2". If no data node is away, there is none, and no problem.
@@ -171,11 +171,17 @@ fn of_witness(report: &NodeReport) -> Option<Problem> {
     }
     let space =
         if report.storage_full == Some(true) { "is full".into() } else { format!("has only {} free", size(free)) };
-    let advice = format!(
-        "files cannot grow while it is full, and deleting old files does not help. Let node {absent} catch up, or replace \
-         it, or enlarge this disk. To continue with fewer copies, run `keelfs member remove {absent} {}` (docs/witness.md)",
-        report.id
-    );
+    let is_absent_full = all.iter().any(|other| other.id == *absent && other.storage_full == Some(true));
+    let advice = if is_absent_full {
+        format!("node {absent} is full: delete files, or free space on the disk of that node (docs/disks.md)")
+    } else {
+        format!(
+            "files cannot grow while it is full, and deleting old files does not help. Let node {absent} catch up, or \
+             replace it, or enlarge this disk. To continue with fewer copies, run `keelfs member remove {absent} {}` \
+             (docs/witness.md)",
+            report.id
+        )
+    };
     Some(Problem::warning("witness-fills-up", format!("this witness {burden}, and {space}"), advice))
 }
 

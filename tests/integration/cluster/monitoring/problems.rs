@@ -47,12 +47,15 @@ fn healthy_node(node: u64) -> NodeReport {
 
 /// The names of the problems of three nodes, after a change to the last one.
 fn found(change: impl Fn(&mut NodeReport)) -> BTreeSet<String> {
-    let member = Member::at("keel:7700");
-    let entry = RosterEntry { member, voter: true, incarnation: None, holds: 0, lag: None, answers: Some(true) };
-    let roster = Roster { leader: Some(1), changing: false, nodes: [1, 2, 3].map(|id| (id, entry.clone())).into() };
     let mut reports = [1, 2, 3].map(healthy_node);
     change(&mut reports[2]);
-    problems(&reports, &roster).iter().map(|problem| problem.name.into()).collect()
+    problems(&reports, &three_voters()).iter().map(|problem| problem.name.into()).collect()
+}
+
+fn three_voters() -> Roster {
+    let member = Member::at("keel:7700");
+    let entry = RosterEntry { member, voter: true, incarnation: None, holds: 0, lag: None, answers: Some(true) };
+    Roster { leader: Some(1), changing: false, nodes: [1, 2, 3].map(|id| (id, entry.clone())).into() }
 }
 
 /// The rule contains `threshold`, and its problem appears only with the second value.
@@ -140,6 +143,22 @@ fn the_problems_of_nodes_have_the_thresholds_of_their_alerts() {
     for series in ["keelfs_keys_expiry_timestamp_seconds", "keelfs_keys_invited_expiry_timestamp_seconds"] {
         agrees("KeelfsKeysExpire", "< 60 * 86400", [now() + 61 * DAY, now() + 60 * DAY - 1], metric(series));
     }
+}
+
+#[test]
+fn a_witness_advises_no_removal_of_a_node_that_is_only_full() {
+    let advice = |are_full: bool| {
+        let mut reports = [1, 2, 3].map(healthy_node);
+        reports.iter_mut().for_each(|node| node.storage_full = Some(are_full));
+        metric("keelfs_witness_kept_bytes")(&mut reports[2], 0);
+        reports[2].witness.as_mut().expect("a witness").kept_for = vec![1, 2];
+        reports[2].free_bytes = Some(0);
+        let problems = problems(&reports, &three_voters());
+        problems.into_iter().find(|problem| problem.name == "witness-fills-up").expect("a warning").advice
+    };
+    assert!(advice(false).contains("member remove"));
+    let advice = advice(true);
+    assert!(advice.contains("delete files") && !advice.contains("member remove"), "{advice}");
 }
 
 #[test]
