@@ -43,6 +43,24 @@ cut_off() {
     await_services
 }
 
+# cut_off_and_initialize MACHINE SECONDS: meanwhile, two services start that write a default if their file is missing.
+cut_off_and_initialize() {
+    cp "$here/units/initialize@.service" "/run/$1/disk/etc/systemd/system"
+    on "$1" systemctl daemon-reload
+    on "$1" dd if=/state of=/srv/shared/present bs=100 count=1 conv=fsync status=none
+    cut_off "$@" &
+    sleep 5
+    on "$1" systemctl start --no-block initialize@{present,missing}
+    wait $!
+    await "the services have ended" has_no_jobs "$1"
+    on "$1" cmp --bytes 100 /state /srv/shared/present || violation "a service has taken its file for missing"
+    on "$1" grep --quiet default /srv/shared/missing || violation "a service has not created its missing file"
+}
+
+has_no_jobs() {
+    [ -z "$(on "$1" systemctl list-jobs --no-legend 'initialize@*')" ]
+}
+
 # pause MACHINE SECONDS
 pause() {
     allow_loss "$1"

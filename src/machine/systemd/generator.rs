@@ -3,13 +3,13 @@
 //! For example, Docker must start after the mount, or its containers would get the empty local directory as a volume.
 //! keelfs does not edit such units. Instead, systemd runs the generator at each boot and reload, and the generator
 //! writes drop-ins such as `docker.service.d/keelfs.conf`. These units get one: the mount units of `/etc/fstab`, the
-//! node's unit, the units that use the mount, VPNs, and updatedb.
+//! node's unit, the units that use the mount or have [`conditions`] on it, VPNs, and updatedb.
 //!
 //! At shutdown, systemd stops units in the reverse order of their start. The *shutdown unit*,
 //! `keelfs-shutdown.service`, ends the mounts and the node when it stops. So whatever they need until then is ordered
 //! before that unit.
 
-use super::quadlets;
+use super::{conditions, quadlets};
 use crate::machine::error::{Context, ExitResult};
 use crate::machine::host::containers;
 use crate::machine::host::fstab::{self, FstabLine};
@@ -58,6 +58,10 @@ pub fn generate(directory: &Path) -> ExitResult {
             add(directory, indexer, &format!("[Service]\nInaccessiblePaths={}\n", quoted("-", point)))?;
         }
     }
+    for service in conditions::services_testing(&points) {
+        // A file of its own, because the drop-in of an instance would hide that of its template.
+        add_to(directory, &service, "keelfs-conditions.conf", conditions::DROP_IN)?;
+    }
 
     // Two kinds of units use the mount. The first are listed in `/etc/keelfs/containers`. The second count only on a
     // machine that was set up for containers: the services that Podman generates from its *quadlet* files, if the file
@@ -79,11 +83,15 @@ fn quoted(prefix: &str, path: &Path) -> String {
 
 /// Appends text to the drop-in of a unit.
 fn add(directory: &Path, unit: &str, text: &str) -> ExitResult {
+    add_to(directory, unit, "keelfs.conf", text)
+}
+
+fn add_to(directory: &Path, unit: &str, file_name: &str, text: &str) -> ExitResult {
     let drop_ins = directory.join(format!("{unit}.d"));
     let what = || format!("cannot write to {}", drop_ins.display());
     fs::create_dir_all(&drop_ins).context(what)?;
     // A unit may get several additions.
-    let mut file = File::options().append(true).create(true).open(drop_ins.join("keelfs.conf")).context(what)?;
+    let mut file = File::options().append(true).create(true).open(drop_ins.join(file_name)).context(what)?;
     file.write_all(text.as_bytes()).context(what)
 }
 

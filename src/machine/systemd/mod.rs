@@ -8,6 +8,7 @@
 //! Decision: keelfs edits neither the lines of `/etc/fstab` nor the units of other services for this. All of it comes
 //! with the package, so an existing machine gets it by an upgrade alone.
 
+mod conditions;
 pub mod generator;
 mod majority;
 mod quadlets;
