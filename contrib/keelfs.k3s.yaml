@@ -12,6 +12,29 @@ metadata:
 provisioner: keelfs/local-path
 reclaimPolicy: Delete
 ---
+# The provisioner lets the kubelet create a volume's directory if it is missing. On a machine without keelfs, a pod would then
+# write to the local disk. With this policy, the pod does not start there.
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicy
+metadata: {name: keelfs-volumes}
+spec:
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [persistentvolumes]}
+  matchConditions:
+    - name: is-of-keelfs
+      expression: object.spec.?storageClassName.orValue("") == "keelfs" && has(object.spec.hostPath)
+  reinvocationPolicy: Never
+  mutations:
+    - patchType: JSONPatch
+      jsonPatch:
+        expression: '[JSONPatch{op: "add", path: "/spec/hostPath/type", value: "Directory"}]'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicyBinding
+metadata: {name: keelfs-volumes}
+spec: {policyName: keelfs-volumes}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: keelfs-provisioner, namespace: kube-system}
