@@ -138,8 +138,11 @@ impl Watch<'_> {
         let new = self.new_delay();
         let last = self.parts.metrics.read(|metrics| metrics.last_log_index);
         let do_entries_wait = last > Some(new.committed) && self.can_majority_store(new.committed);
-        let lasting = self.observed.stall.filter(|stall| do_entries_wait && stall.committed == new.committed);
-        self.observed.stall = lasting.or(do_entries_wait.then_some(new));
+        let are_proposals_refused =
+            !self.observed.congested.is_empty() && !link_test::has_prompt_majority(self.parts, self.timing);
+        let do_changes_wait = do_entries_wait || are_proposals_refused;
+        let lasting = self.observed.stall.filter(|stall| do_changes_wait && stall.committed == new.committed);
+        self.observed.stall = lasting.or(do_changes_wait.then_some(new));
         lasting.is_some()
     }
 
@@ -158,7 +161,7 @@ impl Watch<'_> {
     fn can_majority_store(&self, committed: u64) -> bool {
         let parts = self.parts;
         let metrics = parts.metrics.now();
-        let mut able = &able_voters(parts, &metrics) | &self.observed.congested;
+        let mut able = self.running_voters();
         able.retain(|node| *node == parts.own || progress::matched(&metrics, *node) >= Some(committed));
         parts.voters().have_majority(|node| able.contains(&node))
     }
@@ -166,7 +169,20 @@ impl Watch<'_> {
     fn is_overdue(&self) -> bool {
         // A stall ends with the first request, which commits something.
         let has_stalled = self.observed.stall.is_some_and(|stall| self.lasts_too_long(stall, APPEND_BYTES_MAX as u64));
-        has_stalled || self.observed.congestion.is_some_and(|congestion| self.lasts_too_long(congestion, u64::MAX))
+        let has_crawled = self.observed.congestion.is_some_and(|congestion| self.lasts_too_long(congestion, u64::MAX));
+        // Without a successor, giving way would only interrupt the changes that still succeed.
+        has_stalled || (has_crawled && self.do_others_have_majority())
+    }
+
+    /// Whether enough other voters are known to run, so that they could elect a leader.
+    fn do_others_have_majority(&self) -> bool {
+        let running = self.running_voters();
+        self.parts.voters().have_majority(|node| node != self.parts.own && running.contains(&node))
+    }
+
+    /// The voters that could store entries, as far as their responses tell.
+    fn running_voters(&self) -> BTreeSet<NodeId> {
+        &able_voters(self.parts, &self.parts.metrics.now()) | &self.observed.congested
     }
 
     /// Whether the delay is longer than sending its entries explains, of which at most `bytes_max` count.

@@ -46,7 +46,7 @@ use keelfs_net::{NodeId, Start};
 use keelfs_protocol::{Comparison, TryError};
 use openraft::RaftMetrics;
 use openraft::errors::Fatal;
-use proposals::pending::Pending;
+use proposals::retries::Pending;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Deref;

@@ -41,6 +41,14 @@ async fn a_retry_gets_no_second_entry() {
     assert_eq!(attempt().await, Ok(Ok(Reply::Done)));
     assert_eq!(attempt().await, Ok(Ok(Reply::Done)));
     assert_eq!(last_index(), before + 1);
+
+    // Without a majority, the leader cannot know whether the session still lasts.
+    for follower in (1..=3).filter(|id| *id != leader.id()) {
+        cluster.stop(follower).await;
+    }
+    until("the leader is no longer trusted", || leader.leases().read_index().is_none()).await;
+    let result = tokio::time::timeout(TIMING.election_max, attempt()).await;
+    assert!(!matches!(result, Ok(Ok(_))), "{result:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,7 +8,7 @@
 //! 4. waits until the entry is applied, and returns the state machine's outcome.
 //!
 //! The result has two levels. An [`Outcome`] is final, even if it is a refusal. A [`TryError`] says that this *attempt*
-//! has failed, and the client may try again. A retry gets no second entry if the first one is [`pending`] or applied.
+//! has failed, and the client may try again. Such [`retries`] usually need no second entry.
 //!
 //! A delayed attempt must not take effect long after it was sent. So each attempt carries the newest cluster time that
 //! its client knows. The attempt is *late* if that time is too old, or precedes the last *barrier*. A barrier is a
@@ -18,7 +18,7 @@
 //! them would compile them again.
 
 mod late;
-pub(super) mod pending;
+pub(super) mod retries;
 mod space;
 mod verdict;
 
@@ -26,7 +26,6 @@ use super::Replica;
 use crate::base::types::*;
 use crate::base::{clock, payload};
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::codec::CodecError;
@@ -37,11 +36,11 @@ use keelfs_protocol::{BODY_DROPPED, TryError};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
-use pending::SharedResult;
 use space::Space;
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinHandle;
 
 /// The most bytes of proposals that a leader has in flight: queued, replicated, not applied yet.
 pub(crate) const PROPOSED_BYTES_MAX: usize = 64 << 20;
@@ -55,8 +54,8 @@ const _: () = assert!(PROPOSED_BYTES_MAX <= u32::MAX as usize);
 
 /// What has become of a request that was to be proposed.
 enum Proposed {
-    /// openraft has queued the proposal.
-    Queued(SharedResult),
+    /// openraft has queued the proposal. The task returns its outcome.
+    Queued(JoinHandle<Result<Outcome, TryError>>),
     /// The request was refused, and gets no entry.
     Refused(Refusal),
 }
@@ -64,7 +63,7 @@ enum Proposed {
 impl Proposed {
     async fn outcome(self) -> Result<Outcome, TryError> {
         match self {
-            Proposed::Queued(result) => result.await,
+            Proposed::Queued(task) => task.await.unwrap_or(Err(TryError::Unknown)),
             Proposed::Refused(refusal) => Ok(Err(refusal)),
         }
     }
@@ -94,11 +93,8 @@ impl Replica {
     ) -> BoxFuture<'_, Result<Outcome, TryError>> {
         Box::pin(async move {
             self.leading()?;
-            if let Some(result) = self.pending.result_of(&request) {
-                return result.await;
-            }
-            if let Some(outcome) = self.state().kept_reply(&request) {
-                return Ok(outcome.clone());
+            if let Some(outcome) = self.earlier_outcome(&request).await {
+                return Ok(outcome);
             }
             let proposed = self.begin_proposal(request, body, client_time).await?;
             proposed.outcome().await
@@ -203,31 +199,24 @@ impl Replica {
         let queued = self.raft.write(proposal).with_leader(leader).responder(responder).await;
         queued.map_err(|fatal| TryError::Stopped { why: fatal.to_string() })?;
 
-        let (finish, finished) = oneshot::channel();
-        let result = finished.map(|result| result.unwrap_or(Err(TryError::Unknown))).boxed().shared();
-        self.pending.insert(stamped.clone(), result.clone());
+        self.pending.begin(&stamped.request);
         let replica = self.clone();
         // A task of its own, because the proposal occupies its bytes until openraft is done with it, even if the caller
         // is cancelled.
-        tokio::spawn(async move {
+        Ok(Proposed::Queued(tokio::spawn(async move {
             let _permit = permit;
             let written = done.await;
-            replica.pending.remove(&stamped.request);
-            // This fails if no attempt waits any more.
-            let _ = finish.send(written.map_or(Err(TryError::Unknown), |written| replica.outcome_of(written)));
-        });
-        Ok(Proposed::Queued(result))
-    }
-
-    fn outcome_of(&self, written: ClientWriteResult<Types>) -> Result<Outcome, TryError> {
-        match written.map(|response| response.data) {
-            Ok(Applied::Outcome(outcome)) => Ok(outcome),
-            // The proposal was not appended.
-            Err(ClientWriteError::ForwardToLeader(forward)) => Err(self.not_leader(forward.leader_id)),
-            // `Nothing` is the result of an entry without a command, and is not expected here. After any other error,
-            // the entry may have been appended, and another leader may still commit it.
-            Ok(Applied::Nothing) | Err(_) => Err(TryError::Unknown),
-        }
+            replica.pending.end(&stamped.request);
+            let Ok(written) = written else { return Err(TryError::Unknown) };
+            match written.map(|response| response.data) {
+                Ok(Applied::Outcome(outcome)) => Ok(outcome),
+                // The proposal was not appended.
+                Err(ClientWriteError::ForwardToLeader(forward)) => Err(replica.not_leader(forward.leader_id)),
+                // `Nothing` is the result of an entry without a command, and is not expected here. After any other
+                // error, the entry may have been appended, and another leader may still commit it.
+                Ok(Applied::Nothing) | Err(_) => Err(TryError::Unknown),
+            }
+        })))
     }
 
     /// Add the times to a request. `encoded` is the encoded request.
