@@ -18,7 +18,7 @@ use super::{Client, Route};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use keelfs_fs::Query;
 use keelfs_protocol::links::{ConnectionKind, Destination};
 use keelfs_protocol::{Freshness, GetRoster, RunQuery, wait_ms};
@@ -88,6 +88,27 @@ impl Client {
         let Some(node) = self.inner.nodes.lock().preferred_due_for_test() else { return };
         let works = self.is_up_to_date(&Route::Remote(node), Instant::now() + TEST_TIME).await;
         self.inner.nodes.lock().return_if_working(node, works);
+    }
+
+    /// The client has left a node that has `hung`. Go on to the next node that passes the test, if there is one. Each
+    /// further node with bad links would cost a whole try.
+    ///
+    /// The order of the nodes decides, and not their speed. A link that loses large packets passes the test, so the two
+    /// fastest nodes could replace each other forever.
+    pub(super) async fn skip_lagging_nodes(&self, hung: &Route, deadline: Instant) {
+        let Route::Remote(hung) = *hung else { return };
+        let until = deadline.min(Instant::now() + TEST_TIME);
+        let mut nodes = self.inner.nodes.lock().in_turn();
+        nodes.retain(|node| *node != hung);
+        let Some(&next) = nodes.first() else { return };
+
+        let test = |node| async move { (node, self.is_up_to_date(&Route::Remote(node), until).await) };
+        let mut tests: FuturesOrdered<_> = nodes.into_iter().map(test).collect();
+        while let Some((node, has_passed)) = tests.next().await {
+            if has_passed {
+                return self.inner.nodes.lock().replace(next, node);
+            }
+        }
     }
 
     /// Run the test, and change to a substitute if there is one.

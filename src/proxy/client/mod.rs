@@ -235,7 +235,11 @@ impl Client {
             }
 
             progress.failed_tries += 1;
-            self.leave_if_failing(&target, begun, until, &mut progress);
+            let has_hung = has_hung(begun, until);
+            self.leave_if_failing(&target, has_hung, &mut progress);
+            if has_hung && C::IS_COMMAND {
+                Box::pin(self.skip_lagging_nodes(&target, deadline)).await;
+            }
             sleep_until(deadline.min(Instant::now() + pause(progress.failed_tries)).into()).await;
         }
         Err(if progress.uncertain { Failure::Unknown } else { Failure::NoMajority })
@@ -293,19 +297,13 @@ impl Client {
         Ok(())
     }
 
-    /// After a failed try, which had the time from `begun` to `until`: leave its node if that node hangs or keeps
-    /// failing. One quick failure is no reason to leave, because a healthy node ends a try when it learns of a new
-    /// leader.
-    fn leave_if_failing(&self, target: &Route, begun: Instant, until: Instant, progress: &mut CallProgress) {
+    /// After a failed try: leave its node if that node has hung, or keeps failing. One quick failure is no reason to
+    /// leave, because a healthy node ends a try when it learns of a new leader.
+    fn leave_if_failing(&self, target: &Route, has_hung: bool, progress: &mut CallProgress) {
         let now = Instant::now();
-        // The node hangs if the try has used nearly all of its time, unless that time was short anyway. The time for a
-        // body does not count: a connection that drops large packets breaks before that time is over.
-        let has_used_its_time = now + GRACE >= until.min(begun + TRY_TIME);
-        let has_taken_long = now >= begun + STAY_TIME;
-        let hangs = has_used_its_time && has_taken_long;
         let failing_since = *progress.failing_since.get_or_insert(now);
         let keeps_failing = now >= failing_since + STAY_TIME;
-        if hangs || keeps_failing {
+        if has_hung || keeps_failing {
             self.leave(target);
             progress.failing_since = None;
         }
@@ -405,6 +403,15 @@ impl Client {
         };
         Ok((C::from_response(response)?, response_body))
     }
+}
+
+/// Whether a failed try has used nearly all of its time, from `begun` to `until`, unless that time was short anyway.
+fn has_hung(begun: Instant, until: Instant) -> bool {
+    let now = Instant::now();
+    // The time for a body does not count: a connection that drops large packets breaks before that time is over.
+    let has_used_its_time = now + GRACE >= until.min(begun + TRY_TIME);
+    let has_taken_long = now >= begun + STAY_TIME;
+    has_used_its_time && has_taken_long
 }
 
 /// Whether a call has time for another try that waits until a delegation is given back. A shorter try would probably

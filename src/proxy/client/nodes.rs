@@ -47,6 +47,13 @@ impl Nodes {
         self.addresses.clone()
     }
 
+    /// All addresses, in the order in which they are tried from now on.
+    pub(super) fn in_turn(&self) -> Vec<SocketAddr> {
+        let mut addresses = self.all();
+        addresses.rotate_left(self.position);
+        addresses
+    }
+
     /// Use the next node, unless another request has already left the `failed` node.
     pub(super) fn leave(&mut self, failed: SocketAddr) {
         if self.current() != Some(failed) {
