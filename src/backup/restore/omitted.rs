@@ -6,12 +6,11 @@
 //!
 //! Decision: `--force` does not override this refusal, because scripts give that flag for another reason.
 
-use super::effects::{PathMap, list, parent_of};
+use super::effects::{PathMap, list};
 use super::steps::expiry;
 use crate::client::{Client, Error, Result, TreePath};
 use crate::fs::{Attributes, ExpiryChange, FileKind, Refusal, SnapshotEntry};
 use crate::proxy::{Failure, ask};
-use std::collections::BTreeSet;
 
 /// Fail if the rollback of `target` would delete a file that is older than the snapshot, and is nowhere in it.
 /// `restored` has the names that the rollback puts there. `option` is the name of the option that skips this check.
@@ -24,13 +23,15 @@ pub(super) async fn check_snapshot(
 ) -> Result {
     let failed = |failure| Error::call("restore", target, &failure);
     let Some(number) = snapshot.directory.ino.snapshot() else { return Ok(()) };
-    for (path, file) in leaves_in(live, target).await.map_err(failed)? {
+    for (path, file) in names_in(live, target).await.map_err(failed)? {
         // The version needs no clock, and the time of birth covers the files that were written since.
         let is_older = file.version < snapshot.index || file.btime < snapshot.time;
-        if !is_older || restored.contains_key(&path) {
+        let saved = file.ino.in_snapshot(number);
+        let is_restored = restored.get(&path).is_some_and(|restored| restored.ino == saved);
+        if !is_older || is_restored {
             continue;
         }
-        match live.ask(ask::attributes(file.ino.in_snapshot(number))).await {
+        match live.ask(ask::attributes(saved)).await {
             // The file was moved here, and the snapshot has it at another path.
             Ok(_) => {}
             // To a scoped certificate, a file that was outside its directory looks omitted too.
@@ -45,7 +46,7 @@ pub(super) async fn check_snapshot(
 /// snapshot. Such an archive does not say when its snapshot was taken, so newer files count too.
 pub async fn check_archive_of_snapshot(live: &Client, target: &TreePath, option: &str) -> Result {
     let failed = |failure| Error::call("restore", target, &failure);
-    for (path, file) in leaves_in(live, target).await.map_err(failed)? {
+    for (path, file) in names_in(live, target).await.map_err(failed)? {
         let details = match live.ask(ask::details(file.ino)).await {
             // The file was deleted meanwhile.
             Err(Failure::Refused(Refusal::NoSuchInode)) => continue,
@@ -58,13 +59,10 @@ pub async fn check_archive_of_snapshot(live: &Client, target: &TreePath, option:
     Ok(())
 }
 
-/// All names below `target`, except directories with entries. A snapshot omits such a directory only together with its
-/// entries.
-async fn leaves_in(live: &Client, target: &TreePath) -> Result<PathMap<Attributes>, Failure> {
+/// All names that a rollback of `target` could delete. A directory that is the target stays.
+async fn names_in(live: &Client, target: &TreePath) -> Result<PathMap<Attributes>, Failure> {
     let mut tree = list(live, live.find(target).await?).await?;
-    let parents: BTreeSet<Vec<u8>> = tree.keys().filter_map(|path| parent_of(path)).map(Vec::from).collect();
-    // The target itself stays, if it is a directory.
-    tree.retain(|path, file| file.kind != FileKind::Directory || !(path.is_empty() || parents.contains(path)));
+    tree.retain(|path, file| !path.is_empty() || file.kind != FileKind::Directory);
     Ok(tree)
 }
 

@@ -39,8 +39,18 @@ keelfs snapshot create t
 keelfs backup /app --snapshot t --to t.tar
 refused 'would delete /app/spool' keelfs snapshot restore t /app --replace
 refused 'would delete /app/spool' keelfs restore t.tar /app --replace
+touch mnt1/app/spool/newer
+refused 'would delete /app/spool' keelfs snapshot restore t /app --replace
 keelfs snapshot restore t /app --replace --delete-expiring
 test ! -e mnt1/app/spool
+
+# And for a file that has taken a name of the snapshot.
+echo draft | keelfs write /app/draft --ttl 30d
+keelfs snapshot create u
+mv mnt1/app/{draft,config}
+refused 'would delete /app/config' keelfs snapshot restore u /app --replace
+keelfs snapshot restore u /app --replace --delete-expiring
+is good cat mnt1/app/config
 
 # A rollback does undo the creation of an expiring file, and the move of a file that the snapshot has.
 echo data | keelfs write /app/uploads/new --ttl 30d

@@ -87,7 +87,7 @@ refused 'not scoped' keelfs snapshot delete s --tls key
 refused 'not scoped' keelfs snapshot schedule h --every 1h --keep 1 --tls key
 refused 'not scoped' keelfs snapshot limit 1 --tls key
 # It cannot tell the file that was moved in from one that the snapshot has omitted.
-refused 'would delete /moved/f' keelfs snapshot restore s / --replace --tls key
+refused 'would delete /moved,' keelfs snapshot restore s / --replace --tls key
 keelfs snapshot restore s / --replace --delete-expiring --tls key
 is f ls mnt1/team
 keelfs backup --snapshot s --tls key | is $'./\n./f' tar -t
