@@ -302,7 +302,12 @@ impl Update {
                 "the mount reaches no majority, or its certificate is read-only; see `keelfs status`".into(),
             ),
             Some(libc::ETXTBSY) => (Exit::Failed, "it is a running program; add --rename".into()),
-            Some(libc::EPERM) => (Exit::Failed, "it is not permitted, as with the mount option ro_attributes".into()),
+            Some(libc::EPERM) => (
+                Exit::Failed,
+                "it is not permitted, as with the mount option ro_attributes, or with --ttl for a file that you may not \
+                 remove"
+                    .into(),
+            ),
             Some(libc::EOPNOTSUPP) => (
                 Exit::Failed,
                 "a large content, and --ttl for a new file, need release 0.8.0 on the nodes and this mount".into(),

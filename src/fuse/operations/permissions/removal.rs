@@ -84,6 +84,47 @@ impl Call {
         self.check_sticky_file(&directory, file)
     }
 
+    /// `EPERM` unless the caller may remove files from each directory below `top`. Otherwise the owner of a home could
+    /// make it a folder for temporary files, and so delete the backups that root writes to a directory in it.
+    pub async fn check_may_expire_below(&self, top: Ino) -> Result<(), Errno> {
+        if rights::is_administrator(self.tid, self.credentials) {
+            return Ok(());
+        }
+        // Each item is a directory, and the position after which its listing continues.
+        let mut unlisted = vec![(top, 0)];
+        while let Some((directory, after)) = unlisted.pop() {
+            let entries = match self.ask_for_change(ask::read_directory(directory, after, ask::PAGE_ENTRIES)).await {
+                Err(Errno::ENOENT | Errno::ESTALE) => continue,
+                page => page?.entries,
+            };
+            unlisted.extend(entries.last().map(|last| (directory, last.cookie)));
+            for entry in entries.iter().filter(|entry| entry.attributes.kind == FileKind::Directory) {
+                if !self.may_remove_all_in(&entry.attributes).await? {
+                    let message = format!(
+                        "user {} cannot set a default-ttl: that needs the right to remove files from each directory \
+                         below, or root",
+                        self.credentials.uid
+                    );
+                    self.mounted.warnings.warn(&message, &message);
+                    return Err(Errno::EPERM);
+                }
+                unlisted.push((entry.attributes.ino, 0));
+            }
+        }
+        Ok(())
+    }
+
+    async fn may_remove_all_in(&self, directory: &Attributes) -> Result<bool, Errno> {
+        if self.check_owner_strictly(directory).is_ok() {
+            return Ok(true);
+        }
+        match self.check_access(directory, WRITE | EXECUTE).await {
+            Ok(()) => Ok(directory.mode & libc::S_ISVTX == 0),
+            Err(Errno::EACCES) => Ok(false),
+            Err(errno) => Err(errno),
+        }
+    }
+
     /// Check that the caller may run a *transaction*, which changes several names of this directory in one command. The
     /// caller must have the rights to take the same steps with `rename(2)` and `unlink(2)`. A transaction arrives as an
     /// extended attribute, so the kernel has checked only that the caller may write.

@@ -14,7 +14,7 @@ use crate::operations::call::Call;
 use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::syntax::{self, Part, StagedCas, Virtual};
-use keelfs_fs::{AclKind, Command, Ino, Refusal};
+use keelfs_fs::{AclKind, Command, FileKind, Ino, Refusal};
 use keelfs_proxy::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -62,10 +62,14 @@ impl Call {
     async fn submit_attribute(&self, ino: Ino, command: Command, body: Bytes) -> Result<(), Errno> {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
-            // A default deletes the files of other users, even in directories to which the caller has no access.
+            // A default deletes the files that other users create.
             Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } | Command::SetDefaultTtl { .. } => {
                 let directory = self.ask_for_change(ask::attributes(ino)).await?;
                 self.check_owner_strictly(&directory)?;
+                let reaches_below = !matches!(command, Command::SetDefaultTtl { .. });
+                if reaches_below && directory.kind == FileKind::Directory {
+                    Box::pin(self.check_may_expire_below(ino)).await?;
+                }
                 self.submit(command).await.map(drop)
             }
             // A program may set the expiry of an `O_TMPFILE` file before it gives the file a name, so that the file

@@ -62,6 +62,18 @@ refused 'not permitted' setpriv --reuid 1000 --regid 1000 --clear-groups setfatt
 chown 1000 mnt1/team
 as_user '1h unchanged'
 
+# The owner must also be able to remove files from each directory below.
+mkdir -p mnt1/team/own/backups
+chown 1000 mnt1/team/own
+for mode in 755 1777; do
+    chmod $mode mnt1/team/own/backups
+    refused 'not permitted' as_user '1h unchanged'
+    refused 'not permitted' as_user '1h inside'
+done
+chmod 0777 mnt1/team/own/backups
+as_user '1h unchanged'
+rm -r mnt1/team/own
+
 echo secret >mnt1/secret
 ln -s secret mnt1/link
 keelfs snapshot create before
