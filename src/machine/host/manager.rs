@@ -71,6 +71,11 @@ pub fn mount_unit(target: &Path) -> ExitResult<String> {
     run("systemd-escape", &["--path", "--suffix=mount", "--", &target.to_string_lossy()])
 }
 
+/// The name of the unit that waits until the mount at `point` has a majority.
+pub fn await_unit(point: &Path) -> ExitResult<String> {
+    run("systemd-escape", &["--path", "--template=keelfs-await@.service", "--", &point.to_string_lossy()])
+}
+
 /// Tells systemd to mount a line of fstab, without waiting.
 pub fn begin_mount(target: &Path) -> ExitResult {
     run("systemctl", &["start", "--no-block", "--", &mount_unit(target)?]).map(drop)

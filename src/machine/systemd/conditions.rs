@@ -1,47 +1,37 @@
-//! Finds the services whose start depends on a file in a mount, so that the generator can have them test that again.
+//! Finds the services whose start depends on a file in a mount, so that the generator can let them wait for the majority.
 //!
 //! For example, a service with `ConditionPathExists=!/srv/shared/config` writes a default configuration. systemd tests
 //! the condition itself, and its calls must fail during an outage, or the machine could not shut down. But systemd takes
-//! each error for a missing file, so the service would start, and overwrite the file when the majority returns. The
-//! second test runs in a process of the service, which waits for the majority like any other.
+//! each error for a missing file, so the service would start, and overwrite the file when the majority returns. So the
+//! service is ordered after `keelfs-await@.service`, whose process waits like any other.
+//!
+//! Deliberately absent: following symbolic links in conditions. A generator that touches an automount point would wait
+//! for systemd, which waits for the generator.
 
-use std::collections::BTreeSet;
+use super::quadlets;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 const DIRECTORIES: [&str; 4] =
     ["/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system"];
-/// The second test. With `+`, it has the rights of systemd, and not those of the service.
-pub const DROP_IN: &str = "[Service]\nExecCondition=+systemd-analyze condition --quiet --unit=%n\n";
 
-/// The services that need the second test, and can run it.
-pub fn services_testing(points: &[PathBuf]) -> BTreeSet<String> {
-    let mut services = BTreeSet::new();
-    let mut confined = BTreeSet::new();
-    for (service, file) in DIRECTORIES.iter().flat_map(|directory| files_of_services(Path::new(directory))) {
-        let text = read_unless_in(points, &file).unwrap_or_default();
-        for (key, value) in text.lines().filter_map(|line| line.trim().split_once('=')) {
-            if is_test_in(points, key, value) {
-                services.insert(service.clone());
-            } else if key.starts_with("RootDirectory") || key.starts_with("RootImage") {
-                // Even with `+`, the test would run below that root, and fail at each start.
-                confined.insert(service.clone());
-            }
-        }
+/// The services that test a path in one of these mounts, each with that mount's point.
+pub fn services_testing(points: &[PathBuf]) -> Vec<(String, &PathBuf)> {
+    let files = DIRECTORIES.iter().flat_map(|directory| files_of_services(Path::new(directory)));
+    let texts = files.filter_map(|(service, file)| Some((service, read_unless_in(points, &file)?)));
+    let mut found = Vec::new();
+    for (service, text) in texts.chain(quadlets::texts_of_services()) {
+        let tested = points.iter().filter(|point| text.lines().any(|line| is_test_in(point, line)));
+        found.extend(tested.map(|point| (service.clone(), point)));
     }
-    if services.is_empty() || !can_test_units() { BTreeSet::new() } else { &services - &confined }
+    found
 }
 
-/// Whether this setting of a unit tests a path in one of these mounts.
-fn is_test_in(points: &[PathBuf], key: &str, value: &str) -> bool {
-    let path = Path::new(value.trim_start_matches(['|', '!', ' ', '\t']));
+/// Whether this line of a unit tests a path in the mount.
+fn is_test_in(point: &Path, line: &str) -> bool {
+    let Some((key, value)) = line.trim().split_once('=') else { return false };
     let is_test = key.starts_with("Condition") || key.starts_with("Assert");
-    is_test && is_in(points, path)
-}
-
-fn is_in(points: &[PathBuf], path: &Path) -> bool {
-    points.iter().any(|point| path.starts_with(point))
+    is_test && Path::new(value.trim_start_matches(['|', '!', ' ', '\t'])).starts_with(point)
 }
 
 /// The unit files and drop-ins of the services in this directory, each with the name of its service.
@@ -64,14 +54,8 @@ fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
 
 /// A generator must not wait for a mount, to which `systemctl link` may have linked a unit file.
 fn read_unless_in(points: &[PathBuf], file: &Path) -> Option<String> {
-    if fs::read_link(file).is_ok_and(|target| is_in(points, &target)) {
+    if fs::read_link(file).is_ok_and(|target| points.iter().any(|point| target.starts_with(point))) {
         return None;
     }
     Some(String::from_utf8_lossy(&fs::read(file).ok()?).into_owned())
-}
-
-/// Before systemd 250, the second test would fail at each start.
-fn can_test_units() -> bool {
-    let asked = Command::new("systemd-analyze").args(["--unit=any", "--version"]).output();
-    asked.is_ok_and(|output| output.status.success())
 }

@@ -58,9 +58,10 @@ pub fn generate(directory: &Path) -> ExitResult {
             add(directory, indexer, &format!("[Service]\nInaccessiblePaths={}\n", quoted("-", point)))?;
         }
     }
-    for service in conditions::services_testing(&points) {
+    for (service, point) in conditions::services_testing(&points) {
+        let waiter = manager::await_unit(point)?;
         // A file of its own, because the drop-in of an instance would hide that of its template.
-        add_to(directory, &service, "keelfs-conditions.conf", conditions::DROP_IN)?;
+        add_to(directory, &service, "keelfs-conditions.conf", &format!("[Unit]\nWants={waiter}\nAfter={waiter}\n"))?;
     }
 
     // Two kinds of units use the mount. The first are listed in `/etc/keelfs/containers`. The second count only on a

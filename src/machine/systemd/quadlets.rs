@@ -13,8 +13,7 @@ const DIRECTORIES: [&str; 3] = ["/run/containers/systemd", "/etc/containers/syst
 /// The services of the quadlets that use one of these mount points. The use may be indirect: `web.container` names
 /// `data.volume`, and that quadlet names the mount point.
 pub fn services_using(points: &[PathBuf]) -> Vec<String> {
-    let files = DIRECTORIES.iter().flat_map(|directory| files_below(Path::new(directory)));
-    let mut unmatched: Vec<Quadlet> = files.filter_map(|file| Quadlet::read(&file)).collect();
+    let mut unmatched: Vec<Quadlet> = all().collect();
 
     // First look for the mount points. Then look for the file name of each quadlet that was found, to find its users.
     let mut sought: Vec<String> = points.iter().map(|point| point.to_string_lossy().into()).collect();
@@ -26,6 +25,16 @@ pub fn services_using(points: &[PathBuf]) -> Vec<String> {
         }
     }
     services
+}
+
+/// The service of each quadlet, with the text of the quadlet.
+pub fn texts_of_services() -> impl Iterator<Item = (String, String)> {
+    all().filter_map(|quadlet| Some((quadlet.service()?, quadlet.text)))
+}
+
+fn all() -> impl Iterator<Item = Quadlet> {
+    let files = DIRECTORIES.iter().flat_map(|directory| files_below(Path::new(directory)));
+    files.filter_map(|file| Quadlet::read(&file))
 }
 
 struct Quadlet {

@@ -2,15 +2,16 @@
 set_up --containers
 # A VPN stops after the unit that ends the mounts and the node. That order stays if the VPN is also a listed service.
 echo tailscaled >>/etc/keelfs/containers
-# A service tests its conditions on the mount again.
+# A service with a condition on the mount waits for the majority.
 units=/etc/systemd/system
-mkdir -p $units/amended.service.d
+mkdir -p $units/amended.service.d /etc/containers/systemd
 printf '[Unit]\r\n ConditionFileNotEmpty = |! /srv/shared/caf\xe9\r\n' >$units/amended.service.d/own.conf
 printf '[Unit]\nConditionPathExists=!/srv/shared/%%i\n' >$units/first@.service
 printf '[Unit]\nConditionPathExists=!/srv/shared2\n#ConditionPathExists=/srv/shared\n' >$units/other.service
-printf '[Unit]\nConditionPathExists=/srv/shared\n[Service]\nRootDirectory=/jail\n' >$units/jailed.service
+printf '[Unit]\nAssertPathExists=/srv/shared\n' >/etc/containers/systemd/web.container
 keelfs systemd generate generated
-is 'generated/amended.service.d generated/first@.service.d' on_one_line dirname generated/*/keelfs-conditions.conf
+is "$(echo generated/{amended,first@,web}.service.d)" on_one_line dirname generated/*/keelfs-conditions.conf
+grep -x After=keelfs-await@srv-shared.service generated/first@.service.d/keelfs-conditions.conf
 for vpn in wg-quick@ tailscaled openvpn-client@ zerotier-one; do
     grep -x Before=keelfs-shutdown.service "generated/$vpn.service.d/keelfs.conf"
 done
