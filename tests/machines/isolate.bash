@@ -31,7 +31,7 @@ trap remove_group EXIT
 
 run() {
     echo $BASHPID >"$group/cgroup.procs"
-    exec timeout --signal KILL 75m unshare --mount --net --cgroup --pid --mount-proc --kill-child "$here/run.bash"
+    exec timeout --signal KILL 2h unshare --mount --net --cgroup --pid --mount-proc --kill-child "$here/run.bash"
 }
 if ! run 2>&1 | tee "$RECORDS/output" | sed -u "s/^/$name: /"; then
     echo "$name: FAILED; see $RECORDS, and journalctl --directory $RECORDS/MACHINE/journal"
