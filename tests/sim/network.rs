@@ -190,6 +190,12 @@ impl Network {
         self.inner.lock().impairments.entry((from, to)).or_default().push((fault, impairment));
     }
 
+    /// Whether the link between these hosts has no impairment, in either direction.
+    pub fn is_sound(&self, one: Host, other: Host) -> bool {
+        let inner = self.inner.lock();
+        inner.impairments(one, other).chain(inner.impairments(other, one)).next().is_none()
+    }
+
     /// Remove the impairments that this fault caused.
     pub fn repair(&self, fault: u64) {
         let mut inner = self.inner.lock();

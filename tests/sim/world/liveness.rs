@@ -4,7 +4,8 @@
 //! could work without it. Here the seed picks a majority, the *core*, which usually lacks the leader. Links are cut,
 //! pass only small packets, or are very slow, in one direction or in both. Some nodes outside the core are down. After
 //! a while, only the links within the core are healed. A mount on each machine of the core must then write and read
-//! within [`BOUND_MS`]. The method is that of TigerBeetle's simulator.
+//! within [`BOUND_MS`]. The method is that of TigerBeetle's simulator. Reads are not demanded while the leader
+//! [reaches only a witness](World::reaches_only_witness) in the core.
 //!
 //! A remedy for such faults could replace good leaders too. So each fifth run has only a *harmless* fault, such as slow
 //! disks, and must have no election.
@@ -23,6 +24,7 @@ use keelfs::proxy::{Client, Proxy};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -65,10 +67,12 @@ enum Harmless {
 }
 
 /// A mount that writes a file again and again, and reads it.
+#[derive(Clone)]
 struct Writer {
     host: Host,
     /// When each of the successful rounds has ended.
     successes: Arc<Mutex<Vec<u64>>>,
+    must_read: Arc<AtomicBool>,
 }
 
 impl World {
@@ -127,7 +131,7 @@ impl World {
         self.impair_links(&core);
         self.wait(passing_ms)?;
         self.environment.network.repair(PASSING);
-        self.demand_progress(&writers)
+        self.demand_progress(&core, &writers)
     }
 
     fn pick_core(&mut self, first_leader: Host) -> Vec<Host> {
@@ -180,7 +184,7 @@ impl World {
         }
     }
 
-    fn demand_progress(&mut self, writers: &[Writer]) -> Check {
+    fn demand_progress(&mut self, core: &[Host], writers: &[Writer]) -> Check {
         let healed_ms = os::now_ms();
         writers.iter().for_each(|writer| writer.successes.lock().clear());
         while let Some(late) = writers.iter().find(|writer| writer.successes.lock().len() < WRITES) {
@@ -192,12 +196,24 @@ impl World {
                     BOUND_MS / 1000
                 ));
             }
+            let must_read = !self.reaches_only_witness(core);
+            writers.iter().for_each(|writer| writer.must_read.store(must_read, Relaxed));
             self.tick(false)?;
         }
         let first_ms = writers.iter().map(|writer| writer.successes.lock()[0]).max().unwrap_or(healed_ms);
         let seconds = (first_ms - healed_ms).div_ceil(5_000) * 5;
         self.count(&format!("all mounts wrote within {seconds:02} s:"));
         Ok(())
+    }
+
+    /// Whether the leader is outside the core, and has a sound link to the core's witness, but to none of its data nodes.
+    /// The leader then has a majority too, and one of the two sides must lack new data: a witness passes none on.
+    fn reaches_only_witness(&self, core: &[Host]) -> bool {
+        let Some(leader) = leader(&self.nodes).map(|id| node::of(&self.nodes, id).host) else { return false };
+        let network = &self.environment.network;
+        let reached: Vec<_> = core.iter().filter(|host| network.is_sound(leader, **host)).collect();
+        let witnesses = node::witness_hosts(self.environment.seed);
+        !core.contains(&leader) && !reached.is_empty() && reached.into_iter().all(|host| witnesses.contains(host))
     }
 
     fn play_harmless(&mut self, first_leader: Host) -> Check {
@@ -251,27 +267,29 @@ impl World {
         let others = self.hosts().into_iter().filter(|other| *other != host);
         let addresses = [host].into_iter().chain(others).map(network::address).collect();
         let client = Client::new(addresses, node::cluster_id()).unwrap_or_else(|e| panic!("{e}"));
-        let successes = Arc::<Mutex<Vec<u64>>>::default();
+        let writer = Writer { host, successes: Arc::default(), must_read: Arc::new(true.into()) };
         let machine = Machine::new(host, self.environment.seed);
         machine.within(&self.environment.network, 0, || {
             let proxy = client.proxy(&format!("writer on host {host}"));
             proxy.register_mount(Default::default());
             proxy.enable_cache(node::MEMORY_BYTES, Box::new(|_| ()));
-            tokio::spawn(keep_writing(proxy, format!("writer{host}"), body, successes.clone()));
+            tokio::spawn(keep_writing(proxy, body, writer.clone()));
         });
         self.client_machines.push(machine);
-        Writer { host, successes }
+        writer
     }
 }
 
-async fn keep_writing(proxy: Proxy, file: String, body: Bytes, successes: Arc<Mutex<Vec<u64>>>) {
+async fn keep_writing(proxy: Proxy, body: Bytes, writer: Writer) {
+    let file = format!("writer{}", writer.host);
     loop {
         sleep(WRITE_PAUSE).await;
         let command = put(&file, Expected::Anything, ExpiryChange::Keep, &body);
         let written = proxy.submit(Credentials::default(), command, body.clone(), Instant::now() + WRITE_TIME).await;
         let lookup = Query::Lookup { parent: Ino::ROOT, name: name(&file) };
-        if written.is_ok() && proxy.query(lookup, Instant::now() + WRITE_TIME).await.is_ok() {
-            successes.lock().push(os::now_ms());
+        let reads = async || proxy.query(lookup, Instant::now() + WRITE_TIME).await.is_ok();
+        if written.is_ok() && (!writer.must_read.load(Relaxed) || reads().await) {
+            writer.successes.lock().push(os::now_ms());
         }
     }
 }
