@@ -6,6 +6,7 @@
 //!   [`views`] the older states that backups read.
 //! * [`clock`] gives a leader the cluster time. With that time, [`barrier`] refuses commands that were delayed on their
 //!   way. [`late_bodies`] keeps the data of those commands, so that the client need not send it again.
+//! * [`pending`] lists the proposals in flight, for their retries.
 //! * [`blocking`] runs slow work without delaying heartbeats, and [`pauses`] lets periodic tasks wake up together.
 //! * [`hold`] tells whether the administrator has forbidden upgrades of the state's format, so that the nodes can still
 //!   return to an earlier release.
@@ -22,6 +23,7 @@ pub mod hold;
 pub mod late_bodies;
 pub mod pauses;
 pub mod payload;
+pub mod pending;
 pub mod published;
 pub mod settings;
 pub mod syncs;

@@ -18,7 +18,7 @@
 //! them would compile them again.
 
 mod late;
-pub(super) mod retries;
+mod retries;
 mod space;
 mod verdict;
 

@@ -7,42 +7,8 @@
 
 use crate::replica::Replica;
 use keelfs_base::timing::READ_INDEX_TIME;
-use keelfs_fs::{Command, Outcome, Request, Sequence, SessionId};
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use keelfs_fs::{Outcome, Request};
 use std::time::Instant;
-use tokio_util::sync::CancellationToken;
-
-/// The proposals that openraft is not done with. Each has a token that is cancelled when it is done.
-/// [`PROPOSED_BYTES_MAX`](super::PROPOSED_BYTES_MAX) limits their number.
-#[derive(Default)]
-pub(crate) struct Pending(Mutex<BTreeMap<(SessionId, Sequence), CancellationToken>>);
-
-impl Pending {
-    pub(super) fn begin(&self, request: &Request) {
-        if let Some(key) = key_of(request) {
-            self.0.lock().entry(key).or_default();
-        }
-    }
-
-    pub(super) fn end(&self, request: &Request) {
-        if let Some(done) = key_of(request).and_then(|key| self.0.lock().remove(&key)) {
-            done.cancel();
-        }
-    }
-
-    async fn until_done(&self, request: &Request) {
-        if let Some(done) = key_of(request).and_then(|key| self.0.lock().get(&key).cloned()) {
-            done.cancelled().await;
-        }
-    }
-}
-
-/// What all attempts of a request share. `None`: the request has no session, or is `Queued`, which has its own numbers.
-fn key_of(request: &Request) -> Option<(SessionId, Sequence)> {
-    let has_sequence = request.session != SessionId(0) && !matches!(request.command, Command::Queued(_));
-    has_sequence.then_some((request.session, request.sequence))
-}
 
 impl Replica {
     /// The outcome of an earlier attempt of this request. `None`: the request needs an entry.
