@@ -10,7 +10,7 @@
 use super::databases::{Databases, has_lock};
 use super::effects;
 use crate::client::{Client, Error, Result, TreePath};
-use crate::fs::Ino;
+use crate::fs::{FileKind, Ino};
 use crate::proxy::{Failure, ask};
 use crate::text::printable;
 use futures_util::future::{join_all, try_join_all};
@@ -114,7 +114,9 @@ async fn mounts_with_open_files(client: &Client, target: &TreePath) -> Result<BT
     // Listing the target is costly, and needless without mounts.
     if !mounts.is_empty() {
         let tree = effects::list(client, Some(top)).await.map_err(failed)?;
-        let inside: HashSet<Ino> = tree.values().map(|file| file.ino).collect();
+        // A program that only lists a directory, such as `find`, loses nothing.
+        let files = tree.values().filter(|file| file.kind != FileKind::Directory);
+        let inside: HashSet<Ino> = files.map(|file| file.ino).collect();
         mounts.retain(|mount| mount.files.iter().any(|file| inside.contains(file)));
     }
     Ok(mounts.into_iter().map(|mount| mount.label).collect())

@@ -76,9 +76,10 @@ echo y | says 'is restored' script -qec 'keelfs snapshot restore s /www --replac
 test ! -e mnt1/www/new
 exec 3<&-
 
-# So does an open file, but only in the target.
-exec 3<mnt1/app/level/LOCK
+# So does an open file, but only in the target, and no open directory.
+exec 3<mnt1/app/level/LOCK 4<mnt1/www
 says 'is restored' script -qec 'keelfs snapshot restore s /www --replace' /dev/null </dev/null
+exec 4<&-
 exec 3>>mnt1/www/log
 echo n | refused 'have files open in the target' script -qec 'keelfs snapshot restore s /www --replace' /dev/null
 test -e mnt1/www/log
