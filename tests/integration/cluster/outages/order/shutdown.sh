@@ -9,8 +9,11 @@ printf '[Unit]\r\n ConditionFileNotEmpty = |! /srv/shared/caf\xe9\r\n' >$units/a
 printf '[Unit]\nConditionPathExists=!/srv/shared/%%i\n' >$units/first@.service
 printf '[Unit]\nConditionPathExists=!/srv/shared2\n#ConditionPathExists=/srv/shared\n' >$units/other.service
 printf '[Unit]\nAssertPathExists=/srv/shared\n' >/etc/containers/systemd/web.container
+ln -s ../srv/shared/app /etc/app
+ln -s loop /etc/loop
+printf '[Unit]\nConditionPathExists=/etc/loop/x\nConditionPathExists=!/etc/app/config\n' >$units/linked.service
 keelfs systemd generate generated
-is "$(echo generated/{amended,first@,web}.service.d)" on_one_line dirname generated/*/keelfs-conditions.conf
+is "$(echo generated/{amended,first@,linked,web}.service.d)" on_one_line dirname generated/*/keelfs-conditions.conf
 grep -x After=keelfs-await@srv-shared.service generated/first@.service.d/keelfs-conditions.conf
 for vpn in wg-quick@ tailscaled openvpn-client@ zerotier-one; do
     grep -x Before=keelfs-shutdown.service "generated/$vpn.service.d/keelfs.conf"
