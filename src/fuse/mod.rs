@@ -66,6 +66,7 @@ pub use mount::namespace::Namespace;
 pub use mount::options::{BadOption, MountOptions, Retry, SnapshotAccess, split};
 #[doc(hidden)]
 pub use mount::origin::Origin;
+pub use mount::siblings::Siblings;
 pub use mount::{MountError, Unmount, flags_of, remount, try_unmount};
 pub use mount::{kernel, table};
 pub use operations::fenced::{FencedProcess, Fences};

@@ -9,6 +9,7 @@ use crate::kernel_cache::directory_nodes::inode_of;
 use crate::locks::LockTable;
 use crate::mount::options::MountOptions;
 use crate::mount::root::Root;
+use crate::mount::siblings::Siblings;
 use crate::outage::Outage;
 use fuser::INodeNo;
 use keelfs_base::telemetry::repeated::Repeated;
@@ -26,6 +27,8 @@ pub struct Mounted {
     pub device: Option<(u32, u32)>,
     /// The directory of the tree that is mounted.
     pub root: Arc<Root>,
+    /// `None`: the mount does not look for siblings.
+    pub siblings: Option<Arc<dyn Siblings>>,
 
     /// What the kernel has in its caches, and the means to invalidate it.
     pub kernel: KernelCache,

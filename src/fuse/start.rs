@@ -16,6 +16,7 @@ use crate::memory::MemoryLimit;
 use crate::mount::namespace::Namespace;
 use crate::mount::options::MountOptions;
 use crate::mount::root::Root;
+use crate::mount::siblings::Siblings;
 use crate::mount::table::MountEntry;
 use crate::mount::{self, MountError, Mounter, kernel, table};
 use crate::mounted::Mounted;
@@ -63,6 +64,7 @@ pub struct Unserved {
     requests: Option<OwnedFd>,
     /// The process serves nothing but this mount.
     owns_process: bool,
+    siblings: Option<Arc<dyn Siblings>>,
 }
 
 /// The result of mounting, which may happen in another mount namespace.
@@ -102,13 +104,18 @@ impl Unserved {
         // Without `device`, this process never unmounts.
         let at = if namespace.is_ours() { MountedAt::new(path) } else { MountedAt { path, device: None } };
         let device_numbers = entry.and_then(|entry| entry.device_numbers());
-        Ok(Unserved { at, device_numbers, options, requests: Some(requests), owns_process: false })
+        Ok(Unserved { at, device_numbers, options, requests: Some(requests), owns_process: false, siblings: None })
     }
 
     /// Declare that this process serves only this mount. The option `memory` then limits the whole process.
     #[doc(hidden)]
     pub fn owning_process(mut self) -> Unserved {
         self.owns_process = true;
+        self
+    }
+
+    pub fn with_siblings(mut self, siblings: Option<Arc<dyn Siblings>>) -> Unserved {
+        self.siblings = siblings;
         self
     }
 
@@ -197,6 +204,7 @@ impl Unserved {
         Mounted {
             options: self.options.clone(),
             device: self.device_numbers,
+            siblings: self.siblings.clone(),
             files: Files::new(&proxy, &runtime, kernel.inodes().clone(), self.options.memory_bytes),
             fencing: Fencing::new(proxy.clone(), locks.clone(), kernel.inodes().clone(), &self.at.path, writes_behind),
             outage: self.options.hard.then(|| Outage::new(&self.at.path)),

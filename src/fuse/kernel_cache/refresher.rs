@@ -149,6 +149,12 @@ fn ask_and_compare(file: &OwnedFd) -> Try {
     if decisive(replied) == decisive(copy) { Try::Accepted } else { Try::Discarded }
 }
 
+/// The devices on which the thread `tid` has a file with this inode number open.
+pub fn devices_of_descriptors(tid: u32, ino: Ino) -> impl Iterator<Item = (u32, u32)> {
+    let files = proc::descriptors(tid).filter_map(|path| id_of(CWD, &path));
+    files.filter(move |file| file.ino == ino.0).map(|file| file.device)
+}
+
 /// Identify the file at `path`, or `from` itself if the path is empty. This sends no request to the mount.
 fn id_of(from: impl AsFd, path: &Path) -> Option<FileId> {
     let stat = statx(from, path, AtFlags::STATX_DONT_SYNC)?;

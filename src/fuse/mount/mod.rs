@@ -14,6 +14,7 @@ pub mod options;
 pub mod origin;
 mod point;
 pub mod root;
+pub mod siblings;
 pub mod table;
 
 pub use attach::Mounter;

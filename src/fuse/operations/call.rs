@@ -64,12 +64,16 @@ impl Call {
                         path()
                     );
                     self.mounted.warnings.warn("root", message);
+                    Box::pin(self.check_moved_root()).await?;
                     return Ok(root.ino());
                 }
                 Err(errno) => return Err(errno),
             }
         }
 
+        if let Some(siblings) = &self.mounted.siblings {
+            siblings.returned();
+        }
         let is_replaced = root.set(directory);
         if is_replaced {
             tracing::warn!("the mounted directory {} was replaced: the mount shows the new one", path());

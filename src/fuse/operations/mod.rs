@@ -16,6 +16,7 @@ pub mod names;
 pub mod paths;
 pub mod permissions;
 pub mod privileges;
+mod siblings;
 pub mod snapshots;
 pub mod waiting;
 pub mod xattrs;

@@ -30,3 +30,4 @@ pub mod points;
 pub mod probe;
 mod restarts;
 pub mod serving;
+mod siblings;

@@ -10,7 +10,8 @@
 //!
 //! Nobody sends to the socket. Other processes only read its name in `/proc/net/unix`. The socket vanishes with its
 //! process, so it also shows that the mount's process runs, and answers the kernel. A mount that still waits for its
-//! cluster has only a *claim*: a socket whose name begins with `keelfs-claim` instead.
+//! cluster has only a *claim*: a socket whose name begins with `keelfs-claim` instead. A mount whose directory was
+//! moved claims the new path too.
 //!
 //! `/proc/net/unix` is parsed by hand, because the crate procfs fails if any socket has a name that is not UTF-8.
 
@@ -56,11 +57,24 @@ pub struct MountedDirectory {
 impl MountedDirectory {
     /// `scope` is the directory of a scoped certificate, or empty. `path` begins there.
     pub fn new(cluster: Uuid, scope: &[u8], path: &str, at: &Path) -> MountedDirectory {
-        let components = [components(scope), components(path.as_bytes())].concat();
-        let parts = [&cluster.as_bytes()[..]].into_iter().chain(components.into_iter().take(DEPTH_MAX));
-        // Keep the top 24 bits of each hash, as six hex digits.
-        let hashed_path = parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect();
+        let hashed_path = hashed_path(cluster, scope, path.as_bytes());
         MountedDirectory { cluster, hashed_path, at: at.into(), is_read_only: false }
+    }
+
+    /// The same mount after its directory was moved to `path`.
+    pub(super) fn moved_to(&self, scope: &[u8], path: &[u8]) -> MountedDirectory {
+        MountedDirectory { hashed_path: hashed_path(self.cluster, scope, path), ..self.clone() }
+    }
+
+    /// Whether this mount is safe from overlaps only as long as its directory shares no file with another one. A mount
+    /// of the whole tree tolerates no other mount, and one with `nosharecache` tolerates all.
+    pub(super) fn is_part_of_tree(&self) -> bool {
+        self.hashed_path != OVERLAPS_NOTHING && self.hashed_path != hashed_path(self.cluster, b"", b"")
+    }
+
+    /// The devices of all mounts of this cluster, except those with `nosharecache`.
+    pub(super) fn devices_of_cluster(&self) -> Vec<Device> {
+        self.moved_to(b"", b"").overlapping_devices()
     }
 
     /// The same directory for a mount with these options.
@@ -79,7 +93,11 @@ impl MountedDirectory {
         let _mounting = self.wait_for_other_mounts();
         self.check(&[])?;
         let mounted = mount()?;
-        Ok((mounted, self.socket(CLAIM)))
+        Ok((mounted, self.claim_socket()))
+    }
+
+    pub(super) fn claim_socket(&self) -> Option<UnixDatagram> {
+        self.socket(CLAIM)
     }
 
     /// Announces the mount, for as long as the result exists.
@@ -87,25 +105,30 @@ impl MountedDirectory {
         self.socket(ANNOUNCEMENT)
     }
 
-    /// Fails if a mount overlaps this one. The private mount of another user does not count, because this user's
-    /// programs cannot reach it. Nor do the `ignored` devices.
+    /// Fails if a mount overlaps this one, other than those with the `ignored` devices.
     fn check(&self, ignored: &[Device]) -> ExitResult {
+        self.overlapping_point(ignored).map_or(Ok(()), |other| Err(refusal(&other)))
+    }
+
+    /// The point of a mount that overlaps this one. The private mount of another user does not count, because this
+    /// user's programs cannot reach it. Nor do the `ignored` devices.
+    pub(super) fn overlapping_point(&self, ignored: &[Device]) -> Option<PathBuf> {
+        let devices = self.overlapping_devices();
+        let user = rustix::process::geteuid().as_raw();
+        let MountTable(mut mounts) = MountTable::own();
+        mounts.retain(|mount| mount.is_ours() && devices.contains(&mount.device) && mount.admits(user));
+        mounts.retain(|mount| !(self.is_read_only && mount.is_read_only()));
+        let other = mounts.into_iter().find(|mount| mount.path != self.at && !ignored.contains(&mount.device))?;
+        Some(other.path)
+    }
+
+    fn overlapping_devices(&self) -> Vec<Device> {
         let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
         let sockets = String::from_utf8_lossy(&sockets);
         let others = sockets
             .lines()
             .filter_map(|line| Announcement::parse(line, ANNOUNCEMENT).or(Announcement::parse(line, CLAIM)));
-        let devices: Vec<Device> =
-            others.filter(|other| self.overlaps(other.hashed_path)).map(|other| other.device).collect();
-
-        let user = rustix::process::geteuid().as_raw();
-        let MountTable(mut mounts) = MountTable::own();
-        mounts.retain(|mount| mount.is_ours() && devices.contains(&mount.device) && mount.admits(user));
-        mounts.retain(|mount| !(self.is_read_only && mount.is_read_only()));
-        match mounts.iter().find(|mount| mount.path != self.at && !ignored.contains(&mount.device)) {
-            Some(other) => Err(refusal(&other.path)),
-            None => Ok(()),
-        }
+        others.filter(|other| self.overlaps(other.hashed_path)).map(|other| other.device).collect()
     }
 
     /// Fails if a new mount would be refused, after the present one and those at the `replaced` points have ended.
@@ -148,6 +171,13 @@ impl MountedDirectory {
     fn socket(&self, kind: &str) -> Option<UnixDatagram> {
         bind(&format!("{kind}/{}/{}", table::mounted_at(&self.at)?.device, self.hashed_path)).ok()
     }
+}
+
+fn hashed_path(cluster: Uuid, scope: &[u8], path: &[u8]) -> String {
+    let components = [components(scope), components(path)].concat();
+    let parts = [&cluster.as_bytes()[..]].into_iter().chain(components.into_iter().take(DEPTH_MAX));
+    // Keep the top 24 bits of each hash, as six hex digits.
+    parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect()
 }
 
 /// The names in a path, which has no symbolic links.

@@ -322,6 +322,46 @@ fn of_overlapping_mounts_that_start_together_one_is_made() {
     }
 }
 
+/// Holds [V16].
+#[test]
+fn mounts_that_come_to_share_a_file_do_not_destroy_it() {
+    let mut cluster = Cluster::new();
+    cluster.start();
+    let [all, web, mail] = ["all", "web", "mail"].map(|name| cluster.point(name));
+    let tree = format!("{}:/", cluster.address);
+    assert_eq!(helper(&cluster, &[&tree, text(&all), "-o", "nosharecache"]).0, Some(0));
+    for (name, point) in [("web", &web), ("mail", &mail)] {
+        fs::create_dir(all.join(name)).expect("a directory");
+        assert_eq!(helper(&cluster, &[&format!("{tree}{name}"), text(point)]).0, Some(0));
+    }
+    let runs = |program: &str, from: &Path, to: &Path| {
+        Command::new(program).args([from, to]).status().expect("a status").success()
+    };
+    let page = web.join("page");
+    fs::write(&page, "hello").expect("a file");
+
+    fs::hard_link(all.join("web/page"), all.join("mail/link")).expect("a link");
+    assert!(!runs("cp", &mail.join("link"), &page));
+    fs::write(mail.join("copy"), "other").expect("a file");
+    assert!(runs("cp", &page, &mail.join("copy")));
+    assert_eq!(fs::read_to_string(mail.join("copy")).expect("the copy"), "hello");
+
+    // A move beside the other mount is harmless.
+    fs::rename(all.join("web"), all.join("old")).expect("a rename");
+    assert_eq!(fs::read_to_string(&page).expect("the page"), "hello");
+    fs::rename(all.join("old"), all.join("mail/web")).expect("a rename");
+    assert!(!runs("cp", &mail.join("web/page"), &page));
+    assert!(!runs("mv", &mail.join("web/page"), &page));
+    assert_eq!(fs::metadata(&page).expect_err("a refusal").raw_os_error(), Some(libc::ESTALE));
+
+    fs::rename(all.join("mail/web"), all.join("web")).expect("a rename");
+    assert_eq!(fs::read_to_string(&page).expect("the page"), "hello");
+    fs::rename(all.join("web"), all.join("mail/web")).expect("a rename");
+    for point in [&web, &mail, &all] {
+        succeeds(&mut keelfs(&["umount", text(point)]));
+    }
+}
+
 #[test]
 fn a_mount_can_be_made_in_another_mount_namespace() {
     if !rustix::process::geteuid().is_root() {

@@ -83,6 +83,9 @@ impl Call {
         changes: AttributeChanges,
     ) -> Result<Attributes, Errno> {
         let size = changes.size;
+        if size == Some(0) {
+            self.check_not_emptying_source(ino)?;
+        }
         if let (Some(handle), Some(size)) = (handle, size)
             && self.may_undo_write(ino, handle, size).await
         {

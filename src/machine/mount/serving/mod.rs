@@ -33,6 +33,7 @@ use super::metrics;
 use super::overlap::MountedDirectory;
 use super::parent::Parent;
 use super::restarts;
+use super::siblings;
 use crate::fuse::{MountOptions, Namespace};
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::process::oom;
@@ -109,6 +110,8 @@ pub async fn serve(
         let (unserved, claim) = mount(dir, directory_in(tree.cluster), options, namespace).await?;
         (unserved, claim, tree)
     };
+    let siblings = if is_in_our_namespace { siblings::of(directory_in(tree.cluster), &scope_path) } else { None };
+    let unserved = unserved.with_siblings(siblings);
     let mounted = start_serving(unserved, &tree, &request.export.path, dir).await?;
     let _announced = directory_in(tree.cluster).announce();
     drop(claim);

@@ -1,0 +1,51 @@
+//! Finds the [siblings](Siblings) of a running mount by their [announcements](super::overlap).
+
+use super::overlap::MountedDirectory;
+use crate::fuse::{Siblings, table};
+use crate::machine::host::mount_table::Device;
+use parking_lot::Mutex;
+use std::os::unix::net::UnixDatagram;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+struct Announced {
+    directory: MountedDirectory,
+    device: Device,
+    /// The directory of a scoped certificate, or empty.
+    scope: Vec<u8>,
+    /// The claim of the path to which the directory was moved.
+    claim: Mutex<Option<UnixDatagram>>,
+}
+
+/// `None`: this mount can have no siblings, or tolerates them.
+pub(super) fn of(directory: MountedDirectory, scope: &[u8]) -> Option<Arc<dyn Siblings>> {
+    if !directory.is_part_of_tree() {
+        return None;
+    }
+    let device = table::mounted_at(directory.point())?.device_numbers()?;
+    Some(Arc::new(Announced { directory, device, scope: scope.into(), claim: Mutex::default() }))
+}
+
+impl Siblings for Announced {
+    fn devices(&self) -> Vec<Device> {
+        let mut devices = self.directory.devices_of_cluster();
+        devices.retain(|device| *device != self.device);
+        devices
+    }
+
+    fn moved_to(&self, path: &[u8]) -> Option<PathBuf> {
+        let moved = self.directory.moved_to(&self.scope, path);
+        let mut claim = self.claim.lock();
+        // The former claim may have the same name.
+        *claim = None;
+        // Claim before the search, so that one of two moved mounts finds the other.
+        let new_claim = moved.claim_socket();
+        let other = moved.overlapping_point(&[self.device]);
+        *claim = new_claim.filter(|_| other.is_none());
+        other
+    }
+
+    fn returned(&self) {
+        *self.claim.lock() = None;
+    }
+}
