@@ -13,6 +13,8 @@
 //!
 //! If the caller is a node, it may in turn reject the server after the welcome.
 //!
+//! Each frame has the sender's [`Release`] in place of a call number, and nodes refuse a node that is too old.
+//!
 //! With certificates, the TLS handshake comes first, and the messages above are encrypted.
 
 use super::frame::{self, Direction, Frame};
@@ -20,9 +22,11 @@ use super::identity::{AdmissionCheck, Identity, NodeId, Rejection, Start};
 use super::keys::Role;
 use super::lineage;
 use super::message::{KIND_HELLO, KIND_REFUSED, KIND_REJECTED, Message, Purpose};
+use super::release::Release;
 use super::tls;
 use bytes::Bytes;
 use keelfs_base::codec;
+use keelfs_base::limits::FRAME_HEADER_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::io::{Error, ErrorKind, Result};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -70,7 +74,7 @@ pub(super) async fn connect(
     let header = codec::encode("hello", hello).map_err(Error::other)?;
     send(stream, Direction::Request, KIND_HELLO, &header).await?;
 
-    let response = frame::read_first_frame(stream, HANDSHAKE_BYTES_MAX).await?.message;
+    let Frame { call: release, message: response, .. } = frame::read_first_frame(stream, HANDSHAKE_BYTES_MAX).await?;
     match response.kind {
         KIND_HELLO => {}
         KIND_REFUSED => return Err(refused(String::from_utf8_lossy(&response.header).into_owned())),
@@ -82,6 +86,12 @@ pub(super) async fn connect(
 
     let welcome: Welcome = codec::decode("welcome", &response.header).map_err(|e| refused(e.to_string()))?;
     check_welcome(hello, &welcome)?;
+    if let (Some(node), Some(admission)) = (welcome.node, admission) {
+        match Release::from_number(release) {
+            Some(release) => release.check_peer(node).map_err(refused)?,
+            None => ask_for_release(stream, admission).await?,
+        }
+    }
     if let Err(rejection) = admit_server(&welcome, admission) {
         // Tell the server that it is rejected. A node usually learns of its rejection from the response to its own
         // hello, but the server may never send a hello, for example while it believes that it is the leader.
@@ -89,6 +99,16 @@ pub(super) async fn connect(
         return Err(refused(rejection.why));
     }
     Ok(welcome)
+}
+
+async fn ask_for_release(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    admission: &dyn AdmissionCheck,
+) -> Result<()> {
+    let Some(request) = admission.release_request() else { return Ok(()) };
+    send(stream, Direction::Request, request.kind, &request.header).await?;
+    let response = frame::read_first_frame(stream, FRAME_HEADER_BYTES_MAX).await?;
+    admission.check_release(&response.message).map_err(refused)
 }
 
 /// An error if the server is not the cluster or the node that the caller wants.
@@ -142,10 +162,13 @@ pub(super) async fn accept(
         // This error means that the caller has begun a TLS handshake, although this process has no certificate.
         // The caller cannot decode the response, but sees that it is not TLS.
         Err(e) if e.kind() == ErrorKind::Unsupported => return Err(refuse_unread(stream, e).await),
-        first => first?.message,
+        first => first?,
     };
 
-    let checked = decode_hello(&first).and_then(|hello| {
+    let checked = decode_hello(&first.message).and_then(|hello| {
+        if let (Some(node), Some(release)) = (hello.node, Release::from_number(first.call)) {
+            release.check_peer(node).map_err(Denial::Refused)?;
+        }
         check_hello(own, &hello, proven_role, admit)?;
         Ok(hello)
     });
@@ -236,10 +259,11 @@ fn name(node: Option<NodeId>) -> String {
     node.map_or("not a node".into(), |node| format!("node {node}"))
 }
 
-/// Send one frame of the handshake. It has no body, and its call number is 0, because the calls begin at 1.
+/// Send one frame of the handshake. It has no body.
 async fn send(stream: &mut (impl AsyncWrite + Unpin), direction: Direction, kind: u8, header: &[u8]) -> Result<()> {
     let message = Message { kind, header: Bytes::copy_from_slice(header), body: Bytes::new() };
-    stream.write_all(&Frame { direction, call: 0, message }.head()).await?;
+    let call = Release::own().map_or(0, Release::to_number);
+    stream.write_all(&Frame { direction, call, message }.head()).await?;
     stream.flush().await
 }
 

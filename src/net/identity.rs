@@ -52,6 +52,16 @@ pub trait AdmissionCheck: Send + Sync + 'static {
 
     /// Called in the opposite case: the admission check of another node has rejected this process.
     fn expelled(&self, rejection: Rejection);
+
+    /// The request whose response names the release of a node. Up to 0.11.0, the handshake does not.
+    fn release_request(&self) -> Option<Message> {
+        None
+    }
+
+    /// `Err`: the response to [`AdmissionCheck::release_request`] names a release that is too old.
+    fn check_release(&self, _response: &Message) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 /// Why a start of a node may never take part in the cluster.

@@ -12,7 +12,7 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `message` | messages, what links are for, and why a call can fail |
-//! | `identity` | who a process is, and whether it may take part |
+//! | `identity`, `release` | who a process is, and whether it may take part |
 //! | `lineage` | which cluster a recovered one replaces |
 //! | `address`, `reach` | node addresses, their lookup, and the test that members reach a new node |
 //! | `dial` | which of a name's IP addresses a connection uses |
@@ -52,6 +52,7 @@ pub mod lineage;
 mod link;
 mod message;
 mod reach;
+mod release;
 mod responses;
 mod server;
 mod tls;
@@ -68,6 +69,7 @@ pub use keys::{Keys, Limit, Role};
 pub use link::Link;
 pub use message::{Message, NetError, Purpose};
 pub use reach::{answer_at, is_hopeless, reaches};
+pub use release::Release;
 pub use server::{Handler, Server};
 pub use tls_error::{DateError, depends_on_clock, has_expired, is_revocation};
 pub use users::Users;

@@ -97,6 +97,11 @@ pub trait Handler: Send + Sync + 'static {
     fn admit(&self, _node: NodeId, _start: &Start) -> std::result::Result<(), Rejection> {
         Ok(())
     }
+
+    /// `Err`: [`AdmissionCheck::check_release`](super::AdmissionCheck::check_release) has refused this start of a peer.
+    fn recall_release(&self, _node: NodeId, _start: &Start) -> std::result::Result<(), String> {
+        Ok(())
+    }
 }
 
 /// A connection after its handshake.
@@ -376,18 +381,24 @@ impl<H: Handler> Server<H> {
         self.tasks.spawn(disconnected.clone().run_until_cancelled_owned(respond));
     }
 
+    /// `Err` has the response to each request of this peer.
+    fn check_peer(&self, node: NodeId, start: &Start) -> std::result::Result<(), Message> {
+        self.handler.recall_release(node, start).map_err(Message::refused)?;
+        self.handler.admit(node, start).map_err(|rejection| rejection.message())
+    }
+
     /// Pass a request to the handler, and start the task that awaits the response and queues it.
     fn spawn_request(&self, connection: &Connection, call: CallInProgress, request: Message) {
         let Connection { caller, responses, disconnected, .. } = connection;
         let expected_bytes = self.handler.answer_bytes(&request);
         // A peer was admitted in its handshake, but may have been rejected since. So each request checks again.
         let admitted = match caller.node {
-            Some(node) => self.handler.admit(node, &caller.start),
+            Some(node) => self.check_peer(node, &caller.start),
             None => Ok(()),
         };
         let response = match admitted {
             Ok(()) => Either::Left(self.handler.handle(caller, request)),
-            Err(rejection) => Either::Right(ready(rejection.message())),
+            Err(denial) => Either::Right(ready(denial)),
         };
         let respond = responses.clone().send(call, expected_bytes, response).map(drop);
 

@@ -75,6 +75,10 @@ impl Handler for Dispatch {
         self.replica.admission().admit(node, start)
     }
 
+    fn recall_release(&self, node: NodeId, start: &Start) -> Result<(), String> {
+        self.replica.admission().recall_release(node, start)
+    }
+
     /// Another node has rejected this one.
     fn expelled(&self, rejection: Rejection) {
         self.replica.admission().expelled(rejection);

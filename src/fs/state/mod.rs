@@ -256,7 +256,11 @@ impl State {
 
     /// Whether no file was ever created, and no client is connected.
     pub fn is_unused(&self) -> bool {
-        self.next_ino == Ino::ROOT.0.saturating_add(1) && self.sessions.len() == 0
+        !self.has_had_files() && self.sessions.len() == 0
+    }
+
+    pub fn has_had_files(&self) -> bool {
+        self.next_ino != Ino::ROOT.0.saturating_add(1)
     }
 
     /// Index of the last entry applied.

@@ -8,13 +8,13 @@
 //! This code runs in the newly installed program, and needs no new feature of the nodes. So the turns also work while
 //! all nodes run an earlier release.
 
-use super::{Awaited, Exemption, Permission, cluster};
+use super::{Awaited, Exemption, Permission, cluster, running_node};
 use crate::machine::console::warn;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::host::manager::{self, NODE_UNIT};
 use crate::machine::process::programs;
 use crate::monitor::health::TO_RESTART_IN_TURN;
-use crate::net::NodeId;
+use crate::net::{NodeId, Release};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -26,6 +26,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits up to `limit` for the turn, and restarts the node if it runs.
 pub async fn run(limit: Duration, show_step: &dyn Fn(&str)) -> ExitResult {
+    if let Err(why) = check_releases().await {
+        let later = "See docs/upgrades.md";
+        return Err(ExitError::failed(format!("the node keeps running the previous program, because {why}. {later}")));
+    }
     let permission = super::wait(Awaited::Nodes, limit, show_step).await.map_err(|obstacle| {
         let why = format!("the node keeps running the previous program, because {obstacle}");
         let later = format!("Later, {TO_RESTART_IN_TURN}");
@@ -40,6 +44,18 @@ pub async fn run(limit: Duration, show_step: &dyn Fn(&str)) -> ExitResult {
     restarted.map_err(|why| {
         ExitError::failed(format!("the node is not ready after its restart: {why}. See `journalctl -u keelfs`"))
     })
+}
+
+/// `Err`: a node runs a release with which the new program would not work. Nodes that do not respond pass.
+async fn check_releases() -> Result<(), String> {
+    let (Ok(Some(_)), Ok(remote)) = (running_node(), cluster()) else { return Ok(()) };
+    let Ok(roster) = remote.roster().await else { return Ok(()) };
+    for report in remote.reports(&roster).await {
+        if let Some(release) = report.version.as_deref().and_then(Release::parse) {
+            release.check_peer(report.id)?;
+        }
+    }
+    Ok(())
 }
 
 async fn restart(permission: &Permission) -> ExitResult {

@@ -6,6 +6,7 @@
 use super::problem::Problem;
 use super::report::NodeReport;
 use crate::fs::{Activity, ClientActivity, ClientKind, Load};
+use crate::net::Release;
 use crate::text::printable;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -100,22 +101,15 @@ pub fn parts_of(label: &str) -> (String, String) {
 
 /// Mounts that run an older release than the newest node. An upgrade of a machine does not replace its running mounts.
 pub fn old_mounts(clients: &[ClientReport], nodes: &[NodeReport]) -> Option<Problem> {
-    let newest = nodes.iter().filter_map(|node| numbers(node.version.as_deref()?)).max()?;
+    let newest = nodes.iter().filter_map(|node| Release::parse(node.version.as_deref()?)).max()?;
     // A release without numbers at its start, such as `UNREPORTED_RELEASE`, counts as old.
-    let is_old_release = |release: &str| numbers(release).is_none_or(|release| release < newest);
+    let is_old_release = |release: &str| Release::parse(release).is_none_or(|release| release < newest);
     let is_old = |client: &&ClientReport| client.release.as_deref().is_some_and(is_old_release);
     let machines: BTreeSet<&str> = clients.iter().filter(is_old).map(|client| &*client.machine).collect();
     let machines = Vec::from_iter(machines);
     let what = format!("mounts on {} run an older release than the nodes", machines.join(", "));
     let advice = "run `keelfs remount` there, once `keelfs --version` shows the new release";
     (!machines.is_empty()).then(|| Problem::notice("old-mounts", what, advice))
-}
-
-/// The three numbers of a release such as `0.7.0`, also with a commit after it.
-fn numbers(release: &str) -> Option<[u64; 3]> {
-    let mut parts = release.split(|sign: char| !sign.is_ascii_digit());
-    let mut next_number = || parts.next()?.parse().ok();
-    Some([next_number()?, next_number()?, next_number()?])
 }
 
 #[cfg(test)]

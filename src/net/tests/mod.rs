@@ -268,6 +268,25 @@ async fn a_rejected_node_is_refused_as_caller_and_as_server_and_is_notified() {
 }
 
 #[tokio::test]
+async fn a_node_of_too_old_a_release_is_refused() {
+    let (address, _server) = server().await;
+    let own = identity(Some(3), 1);
+    let hello = handshake::Hello {
+        cluster: own.cluster,
+        node: own.node,
+        start: own.start,
+        purpose: Purpose::Control,
+        expected: None,
+    };
+    let header = keelfs_base::codec::encode("hello", &hello).unwrap();
+    let call = Release::parse("0.10.7").unwrap().to_number();
+    let message = message(message::KIND_HELLO, &header, "");
+    let response = send_raw(address, &frame::Frame { direction: frame::Direction::Request, call, message }.head()).await;
+    let response = String::from_utf8_lossy(&response);
+    assert!(response.contains("node 3 runs keelfs 0.10.7") && response.contains("stop all nodes"), "{response}");
+}
+
+#[tokio::test]
 async fn a_refused_message_is_an_error() {
     let (address, _server) = server().await;
     let link = Link::new(identity(None, 0), address, None, Purpose::Client);

@@ -26,6 +26,8 @@ pub struct Published {
     last_stamp: Mutex<Option<LastStamp>>,
     /// The state's hash after each of the last entries.
     hashes: Mutex<BTreeMap<LogIndex, u128>>,
+    /// An index at which the format of a used state had just risen, the latest that this process has seen.
+    format_raised: Mutex<LogIndex>,
 }
 
 /// The last entry with a *stamp* that this node has applied. The stamp is the time that the leader gives each command.
@@ -55,6 +57,7 @@ impl Published {
             applied: watch::Sender::new(applied),
             last_stamp: Mutex::default(),
             hashes,
+            format_raised: Mutex::default(),
         }
     }
 
@@ -86,8 +89,16 @@ impl Published {
                 kept.pop_first();
             }
         }
-        self.state.store(Arc::new(state.clone()));
+        let previous = self.state.swap(Arc::new(state.clone()));
+        if previous.format() < state.format() && state.has_had_files() {
+            *self.format_raised.lock() = state.applied();
+        }
         self.applied.send_replace(state.applied());
+    }
+
+    /// A start from a Raft snapshot before this index may replay entries by the rules of an older format.
+    pub fn format_raised(&self) -> LogIndex {
+        *self.format_raised.lock()
     }
 
     /// The last stamp that was applied. `None`: there is none yet.

@@ -9,15 +9,15 @@
 //! features, and nothing else. Only a new cluster does not wait for all members: see `format_read_by`.
 //!
 //! The cluster's owner can [hold](crate::base::hold) the format, so that the nodes can still return to the earlier
-//! release. The leader then raises nothing.
+//! release. The leader then raises it only to [`FORMAT_FLOOR`], which needs no question either.
 
 use super::Replica;
 use crate::base::hold::is_format_held;
 use crate::members::changes::MemberError;
 use crate::peers::messages::FORMAT_READ;
 use futures_util::future::{BoxFuture, join_all};
-use keelfs_fs::{FORMAT, NodeCommand};
-use keelfs_net::{NetError, NodeId};
+use keelfs_fs::{FORMAT, FORMAT_FLOOR, NodeCommand};
+use keelfs_net::NodeId;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 impl Replica {
-    /// [`Replica::raise_format`] for [`Replica::propose`], which calls it before the first session of a new cluster.
+    /// [`Replica::raise_format`] for [`Replica::propose`], which calls it before it opens a session.
     /// Raising the format proposes an entry in turn, and in such a recursion one of the futures must be boxed.
     pub(super) fn raise_format_boxed(&self) -> BoxFuture<'_, Result<(), MemberError>> {
         Box::pin(self.raise_format())
@@ -33,7 +33,13 @@ impl Replica {
 
     /// Leader only: raise the state's format to the newest one that all members read, unless the format is held.
     pub async fn raise_format(&self) -> Result<(), MemberError> {
-        if self.state().format() >= FORMAT || self.leading().is_err() || is_format_held(&self.state()) {
+        if self.state().format() >= FORMAT || self.leading().is_err() {
+            return Ok(());
+        }
+        if self.state().format() < FORMAT_FLOOR {
+            self.propose_raise(FORMAT_FLOOR).await?;
+        }
+        if is_format_held(&self.state()) {
             return Ok(());
         }
         let others = self.parts.peers.others().into_iter();
@@ -54,6 +60,10 @@ impl Replica {
         }
 
         tracing::info!("all nodes read format {format} of the state, which is used from now on");
+        self.propose_raise(format).await
+    }
+
+    async fn propose_raise(&self, format: u32) -> Result<(), MemberError> {
         match self.propose_own(NodeCommand::Raise { format }).await? {
             Ok(_) => Ok(()),
             Err(refusal) => {
@@ -62,17 +72,11 @@ impl Replica {
         }
     }
 
-    /// The newest format that a member reads. `None`: that is unknown, because the member does not respond, or runs one
-    /// of the earliest releases, which refuse the question.
+    /// The newest format that a member reads. `None`: that is unknown, because the member does not respond.
     async fn format_read_by(&self, node: NodeId, address: SocketAddr) -> Option<u32> {
         // The request contains this node's own `FORMAT`, but the response does not depend on it.
-        let error = match self.parts.peers.ask((node, address), FORMAT_READ, &FORMAT, ANSWER_TIME).await {
-            Ok((format, _)) => return Some(format),
-            Err(error) => error,
-        };
-        let net_error = error.get_ref().and_then(|inner| inner.downcast_ref());
-        if matches!(net_error, Some(NetError::Refused { .. })) {
-            return None;
+        if let Ok((format, _)) = self.parts.peers.ask((node, address), FORMAT_READ, &FORMAT, ANSWER_TIME).await {
+            return Some(format);
         }
         // The member does not respond, so its format is unknown. A new cluster is the exception: it serves clients as
         // soon as a majority of its first members, the *founders*, runs. If the leader waited for the other founders,

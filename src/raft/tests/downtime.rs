@@ -40,9 +40,6 @@ async fn cluster_time_advances_by_the_downtime_that_a_majority_confirms() {
     assert_eq!(cluster.stop_for([2, 2, 2]).await, 2);
     assert_eq!(cluster.stop_for([0, 9, 0]).await, 0, "one clock is ahead");
     assert_eq!(cluster.stop_for([-1, -1, -1]).await, 0, "all clocks were set back");
-    // Nodes of an earlier release refuse the request, and the leader alone is no majority.
-    cluster.nodes.iter().for_each(|node| node.is_old.store(true, Relaxed));
-    assert_eq!(cluster.stop_for([2, 2, 2]).await, 0);
 }
 
 /// Holds [L12].

@@ -7,7 +7,7 @@ use keelfs_fs::{FORMAT, XattrMode};
 async fn the_format_rises_when_all_nodes_read_it() {
     let mut cluster = Cluster::start_upgraded(3).await;
     let before = cluster.replica(1).state().format();
-    assert!(before < FORMAT);
+    assert_eq!(before, keelfs_fs::FORMAT_FLOOR);
     cluster.nodes[2].is_old.store(true, Relaxed);
     cluster.leader().await.raise_format().await.unwrap();
     assert_eq!(cluster.leader().await.state().format(), before, "node 3 cannot read more");

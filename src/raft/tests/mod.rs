@@ -108,7 +108,7 @@ struct Node {
     /// The disk of its log, if that is not in the directory.
     disk: Option<SimulatedDisk>,
     address: SocketAddr,
-    /// It refuses the messages that the first release does not know.
+    /// It reads no format above the floor.
     is_old: Arc<AtomicBool>,
     /// Its responses arrive [`FAR`] later.
     is_far: Arc<AtomicBool>,
@@ -137,13 +137,12 @@ struct Serve {
 
 impl Handler for Serve {
     fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static {
-        let kind = message.kind;
-        let is_unknown = kind >= messages::FORMAT_READ && self.is_old.load(Relaxed);
+        let reads_only_floor = message.kind == messages::FORMAT_READ && self.is_old.load(Relaxed);
         let is_far = self.is_far.load(Relaxed);
         let handled = self.replica.handle(from, message);
         async move {
-            if is_unknown {
-                return Message::refused(format!("raft has no message of kind {kind}"));
+            if reads_only_floor {
+                return messages::message(messages::FORMAT_READ, &keelfs_fs::FORMAT_FLOOR, Bytes::new()).unwrap();
             }
             let response = handled.await;
             if is_far {
@@ -190,7 +189,7 @@ impl Cluster {
         Cluster::start_with((0..count).map(|_| None).collect(), SEGMENT_BYTES, false).await
     }
 
-    /// As after an upgrade: the state still has the oldest format, which has no leases.
+    /// As after an upgrade: the state still has the format of the last release.
     async fn start_upgraded(count: u64) -> Cluster {
         Cluster::start_with((0..count).map(|_| None).collect(), SEGMENT_BYTES, true).await
     }

@@ -150,7 +150,7 @@ async fn a_follower_names_the_leader_while_entries_arrive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_reads_fail_and_no_other_leader_is_named() {
-    let mut cluster = Cluster::start_upgraded(3).await;
+    let mut cluster = Cluster::start(3).await;
     cluster.put("file", body(1, 10)).await;
     let leader = cluster.leader().await.status().leader.unwrap();
     let follower = leader % 3 + 1;
@@ -164,8 +164,9 @@ async fn without_a_majority_reads_fail_and_no_other_leader_is_named() {
         cluster.stop(id).await;
     }
     let alone = cluster.replica(leader);
-    assert_eq!(alone.read_index().await, Err(TryError::NotLeader { leader: None }));
     until("the leader notices that no node responds", || !alone.hears_leader(TIMING.election_max)).await;
+    // The leader's promise to itself has ended by now.
+    assert_eq!(alone.read_index().await, Err(TryError::NotLeader { leader: None }));
     assert!(!alone.wait_applied(LogIndex(1 << 40), Instant::now() + Duration::from_millis(20)).await);
     assert!(alone.hash_at(*alone.applied().borrow()).is_some());
 }

@@ -11,8 +11,10 @@
 
 use super::{AdmissionControl, Process};
 use crate::members::progress;
+use bytes::Bytes;
 use keelfs_fs::{LogIndex, NodeStart, RejectionReason};
-use keelfs_net::{AdmissionCheck, NodeId, Rejection, Start};
+use keelfs_net::{AdmissionCheck, Message, NodeId, Rejection, Release, Start};
+use keelfs_protocol::{GetStatus, Request, Response};
 use std::time::Instant;
 
 impl AdmissionCheck for AdmissionControl {
@@ -29,9 +31,28 @@ impl AdmissionCheck for AdmissionControl {
         // Only the first reason counts.
         let _ = self.rejected.set(rejection);
     }
+
+    fn release_request(&self) -> Option<Message> {
+        Request::from(GetStatus {}).message(Bytes::new()).ok()
+    }
+
+    fn check_release(&self, response: &Message) -> Result<(), String> {
+        let Ok(Response::Status(status)) = Response::from_message(response) else { return Ok(()) };
+        let Some(release) = Release::parse(&status.version) else { return Ok(()) };
+        self.releases.lock().insert(status.node, (status.run, release));
+        release.check_peer(status.node)
+    }
 }
 
 impl AdmissionControl {
+    /// `Err`: this start of a node has told a release that is too old, when this node called it.
+    pub fn recall_release(&self, node: NodeId, start: &Start) -> Result<(), String> {
+        match self.releases.lock().get(&node) {
+            Some((run, release)) if *run == start.run => release.check_peer(node),
+            _ => Ok(()),
+        }
+    }
+
     /// Reject a process whose log ends before an entry that its node has acknowledged.
     ///
     /// The replicated state reveals such a log too, but its records are some seconds old. The leader knows at once what

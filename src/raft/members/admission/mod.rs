@@ -25,7 +25,7 @@ pub use introductions::AdmissionOutcome;
 
 use crate::base::published::Published;
 use crate::base::types::{SharedMetrics, StoredMembership};
-use keelfs_net::{NodeId, Rejection};
+use keelfs_net::{NodeId, Rejection, Release};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -56,6 +56,8 @@ pub struct AdmissionControl {
     /// For each node: its latest process that has passed [`AdmissionControl::check_log_end`], and when. A process is
     /// checked only once. It sends the end of its log as of its start, so a later check could reject it wrongly.
     checked: Mutex<BTreeMap<NodeId, (Process, Instant)>>,
+    /// The `run` and the release of each node whose handshake has named no release.
+    releases: Mutex<BTreeMap<NodeId, (u64, Release)>>,
     /// Why this process may never take part.
     rejected: SetOnce<Rejection>,
     /// Set when a majority has admitted this process.

@@ -30,7 +30,7 @@ use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::codec::CodecError;
 use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
-use keelfs_fs::{ClusterTime, Command, Outcome, Refusal, Request};
+use keelfs_fs::{ClusterTime, Command, FORMAT_FLOOR, Outcome, Refusal, Request};
 use keelfs_log::Body;
 use keelfs_protocol::{BODY_DROPPED, TryError};
 use openraft::errors::ClientWriteError;
@@ -138,13 +138,8 @@ impl Replica {
             let Some(kept) = self.late_bodies.remove(&request) else { return Ok(Proposed::Refused(BODY_DROPPED)) };
             body = kept;
         }
-        // The *format* of the state decides which features the cluster may use. A new cluster gets the newest format
-        // before its first session, so that even the first client can use all features.
-        let opens_first_session = matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused();
-        if opens_first_session {
-            // A failure can be ignored: either this request fails as well, or a background task raises the format
-            // later.
-            let _ = self.raise_format_boxed().await;
+        if matches!(request.command, Command::OpenSession { .. }) {
+            self.prepare_format().await?;
         }
         #[cfg(feature = "bugs")]
         let request = decide_early(&self.state(), request);
@@ -185,6 +180,17 @@ impl Replica {
             return Ok(Proposed::Refused(Refusal::Invalid));
         };
         self.queue(leader, proposal, permit).await
+    }
+
+    /// The *format* of the state decides which features the cluster may use. No session opens below the floor, and a
+    /// new cluster gets the newest format first, so that even its first client can use all features.
+    async fn prepare_format(&self) -> Result<(), TryError> {
+        if self.state().format() < FORMAT_FLOOR || self.state().is_unused() {
+            // A background task tries again.
+            let _ = self.raise_format_boxed().await;
+        }
+        // The raise waits for the end of each delegation. Its other failures are transient too.
+        if self.state().format() < FORMAT_FLOOR { Err(TryError::Borrowed) } else { Ok(()) }
     }
 
     /// Pass a proposal to openraft, which appends it only while `leader` leads. `permit` counts its bytes as in flight.

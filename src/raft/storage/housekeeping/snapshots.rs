@@ -2,7 +2,8 @@
 //!
 //! A snapshot is due after a number of bytes or entries, because a restart replays the entries after it. If the state
 //! is large, each node then waits for its own *slot* of time, so that the nodes are not all slowed down at once
-//! ([`crate::storage::schedule`]). A leader also needs a new snapshot if the old one lacks its address.
+//! ([`crate::storage::schedule`]). A leader also needs a new snapshot if the old one lacks its address,
+//! and every node does after a rise of the format.
 //!
 //! [Housekeeping](super) asks in each of its *rounds*, twice a second. The parameter `last` is what the rounds have
 //! found so far, such as whether space is *short*: whether the disk is full or nearly full.
@@ -39,7 +40,8 @@ impl Housekeeping {
         let schedule = self.schedule(&state);
         let entries = state.applied().0.saturating_sub(snapshot);
         let has_many_entries = entries >= SNAPSHOT_AFTER_ENTRIES.max(schedule.inodes / INODES_PER_ENTRY);
-        if !has_many_entries && !self.is_worth_a_snapshot(log_bytes, last) {
+        let has_old_format = snapshot < self.parts.published.format_raised().0;
+        if !has_many_entries && !has_old_format && !self.is_worth_a_snapshot(log_bytes, last) {
             last.due_since = None;
             return false;
         }
