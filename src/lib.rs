@@ -45,9 +45,3 @@ pub use {
     keelfs_fs as fs, keelfs_fuse as fuse, keelfs_log as log, keelfs_net as net, keelfs_protocol as protocol,
     keelfs_proxy as proxy, keelfs_raft as raft, keelfs_server as server,
 };
-
-mod released;
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use {bugs as seeded, raft::pauses, released::volume, telemetry::repeated, telemetry::timings};

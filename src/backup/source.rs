@@ -143,10 +143,10 @@ impl Source {
     }
 
     /// The schedules by which the cluster takes snapshots. The list is empty if the query is refused, because the
-    /// client has a scoped certificate, or because the node runs a release without schedules.
+    /// client has a scoped certificate.
     pub async fn schedules(&self) -> Result<Vec<SavedSchedule>, Failure> {
         let schedules = match self.ask(ask::snapshot_settings()).await {
-            Err(Failure::Refused(Refusal::NotPermitted | Refusal::Unsupported)) => Vec::new(),
+            Err(Failure::Refused(Refusal::NotPermitted)) => Vec::new(),
             settings => settings?.schedules,
         };
         let saved = schedules.into_iter().map(|(name, schedule)| SavedSchedule {

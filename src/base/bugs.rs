@@ -33,9 +33,6 @@ pub enum Bug {
     ExpiryWithoutRecheck,
     /// Directory entries are not listed in the order of their cookies, the numbers by which a client resumes a listing.
     UnorderedReaddir,
-    /// Has no effect, because openraft lets no leader continue its term after a restart. The variant remains only for
-    /// programs that use the library.
-    RestoredLeader,
     /// The expected version is checked when a change is proposed, not when it is applied.
     CasNotAtomic,
     /// A name is removed even if it refers to another inode than the proposer saw.
@@ -183,7 +180,3 @@ fn chosen_by_environment() -> Option<Bug> {
 pub const fn is_enabled(_: Bug) -> bool {
     false
 }
-
-/// An earlier name, kept for programs that use the library.
-#[doc(hidden)]
-pub use is_enabled as planted;

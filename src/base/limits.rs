@@ -311,7 +311,3 @@ const _: () = assert!(FUSE_REQUESTS_MAX > BODY_BYTES_MAX / FUSE_REQUEST_DATA_BYT
 const _: () = assert!(APPEND_BYTES_MAX + BODY_BYTES_MAX <= FRAME_BODY_BYTES_MAX);
 // A segment has room for eight entries of the largest size.
 const _: () = assert!((BODY_BYTES_MAX + COMMAND_BYTES_MAX) as u64 * 8 < SEGMENT_BYTES);
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use SCOPE_PATH_BYTES_MAX as KEY_PATH_BYTES_MAX;

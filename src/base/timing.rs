@@ -298,7 +298,3 @@ const _: () = assert!(ns(DEFAULT_TIMEOUT) < ns(MOUNT_END_TIMEOUT));
 
 /// How often a node that is short of space writes a Raft snapshot, which it may need to reclaim deleted data.
 pub const FULL_RAFT_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(30);
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use {IDLE_RENEWAL_INTERVAL as REST_RENEWAL_INTERVAL, IDLE_SILENCE_MAX as REST_TIME_MAX};

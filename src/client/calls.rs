@@ -231,14 +231,6 @@ impl Client {
         }
     }
 
-    /// The delegations of all mounts. Nodes of earlier releases do not know the query, and grant no delegations.
-    pub(crate) async fn delegations(&self) -> Result<Vec<crate::fs::DelegationEntry>, Failure> {
-        match self.ask(ask::delegations()).await {
-            Err(Failure::Refused(Refusal::Unsupported)) => Ok(Vec::new()),
-            all => all,
-        }
-    }
-
     /// The value of an extended attribute, stored or computed. `None`: the inode lacks the attribute.
     pub(crate) async fn xattr(&self, ino: Ino, name: Bytes) -> Result<Option<Bytes>, Failure> {
         match self.ask(ask::xattr(ino, name)).await {

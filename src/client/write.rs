@@ -3,9 +3,6 @@
 //! Up to [`PUT_BYTES_MAX`], this is one command, `Put`. A larger content is first written to a hidden file in the same
 //! directory, `.keelfs-write-…`. One command, `PutFile`, then gives its content to the target. The hidden file expires,
 //! so that an interrupted upload is cleaned up.
-//!
-//! Nodes of earlier releases lack `PutFile`. With them, the hidden file gets the attributes of the target, and is
-//! renamed over it. Then other hard links, locks, and programs that have the target open, keep the old file.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -377,22 +374,21 @@ async fn put_through_hidden_file(client: &Client, to: &WriteTarget, source: NewC
     let Attributes { ino, .. } = client.execute(make, Bytes::new()).await?;
     let hidden = HiddenFile { location: Location { parent, name }, ino };
 
-    let result = fill_and_put(client, &hidden, source, to, old).await;
+    let result = fill_and_put(client, &hidden, source, to).await;
     if result.is_err() {
         // Remove the hidden file, but report the failure of the write, and not that of the removal. A hidden file that
-        // stays will expire, unless `replace_by_rename` has already cleared its expiry.
+        // stays will expire.
         let _ = client.run(Command::Unlink { parent, name: hidden.location.name, expected: Some(ino) }).await;
     }
     result
 }
 
-/// Fill the hidden file, and give its content to the target. `old` is the file that had the target's name at the start.
+/// Fill the hidden file, and give its content to the target.
 async fn fill_and_put(
     client: &Client,
     hidden: &HiddenFile,
     source: NewContent<'_>,
     to: &WriteTarget,
-    old: Option<Attributes>,
 ) -> Result<Attributes> {
     match source {
         NewContent::Read { first, rest } => upload(client, hidden.ino, first, rest).await?,
@@ -406,10 +402,7 @@ async fn fill_and_put(
         expiry: to.expiry,
         mode: to.mode,
     };
-    match client.execute(put, Bytes::new()).await {
-        Err(Failure::Refused(Refusal::Unsupported)) => Ok(replace_by_rename(client, hidden, to, old).await?),
-        written => Ok(written?),
-    }
+    Ok(client.execute(put, Bytes::new()).await?)
 }
 
 /// A unique hidden name that no user would choose.
@@ -481,76 +474,6 @@ async fn upload(client: &Client, ino: Ino, first: Bytes, rest: Stream<'_>) -> Re
     Ok(())
 }
 
-/// For nodes without `PutFile`: give the hidden file the attributes of the target, and rename it over the target.
-/// `old` is the file that had the target's name at the start.
-async fn replace_by_rename(
-    client: &Client,
-    hidden: &HiddenFile,
-    to: &WriteTarget,
-    old: Option<Attributes>,
-) -> Result<Attributes, Failure> {
-    // A rename has no field for an expected version. `SetReplaceIf` stores the version in the hidden file, and the
-    // cluster then refuses to rename that file over a target with another version.
-    if let Expected::Version(version) = to.expected {
-        client.run(Command::SetReplaceIf { ino: hidden.ino, version: Some(version) }).await?;
-    }
-    let deadline = client.deadline();
-    loop {
-        let current = current_file(client, to).await?;
-        let copied = copy_attributes(client, hidden.ino, old.as_ref(), current.as_ref()).await;
-        let result = match copied {
-            Ok(()) => rename(client, hidden, to, current).await,
-            Err(failure) => Err(failure),
-        };
-        match result {
-            // Another client has replaced or removed either the target or the hidden file. A changed target needs only
-            // another attempt. But without the hidden file no attempt can succeed, so fail if its lookup fails.
-            Err(Failure::Refused(Refusal::Raced | Refusal::NoSuchInode)) if Instant::now() < deadline => {
-                client.ask(ask::lookup(hidden.location.parent, hidden.location.name.clone())).await?;
-            }
-            renamed => return renamed,
-        }
-    }
-}
-
-/// Give the hidden file its final expiry, and rename it over the target. The rename fails with `Raced` unless the
-/// target's name still refers to `seen`, or is still free if `seen` is `None`.
-async fn rename(
-    client: &Client,
-    hidden: &HiddenFile,
-    to: &WriteTarget,
-    seen: Option<Attributes>,
-) -> Result<Attributes, Failure> {
-    let expiry = final_expiry(client, to, seen.as_ref()).await?;
-    client.run(Command::SetExpiry { ino: hidden.ino, expiry }).await?;
-
-    let rename = Command::Rename {
-        from: hidden.location.clone(),
-        to: to.location.clone(),
-        mode: RenameMode::Replace,
-        moved: Some(hidden.ino),
-        // The outer `Some` asks for the comparison. An inner `None` demands a free name.
-        replaced: Some(seen.map(|file| file.ino)),
-    };
-    client.execute(rename, Bytes::new()).await
-}
-
-/// The expiry that `Put` would give to the target, which is the file `seen` if it exists. The result is never `Keep`,
-/// which would leave the target with the expiry of the hidden file.
-async fn final_expiry(client: &Client, to: &WriteTarget, seen: Option<&Attributes>) -> Result<ExpiryChange, Failure> {
-    let (ino, attribute) = match (to.expiry, seen) {
-        (ExpiryChange::Keep, Some(file)) => (file.ino, "user.keelfs.ttl"),
-        (ExpiryChange::Keep | ExpiryChange::Clear, None) => (to.location.parent, "user.keelfs.default-ttl"),
-        (expiry, _) => return Ok(expiry),
-    };
-    match client.xattr(ino, attribute.into()).await? {
-        // The attribute `ttl` of a file that is due reads as 0, but setting 0 would make the file permanent.
-        Some(ttl) if ttl == "0" => Ok(ExpiryChange::After { ns: 1 }),
-        Some(ttl) => Ok(syntax::parse_ttl(&ttl)?),
-        None => Ok(ExpiryChange::Clear),
-    }
-}
-
 /// The regular file that has the target's name, if any. Other kinds are refused, as by [`Command::Put`].
 async fn current_file(client: &Client, to: &WriteTarget) -> Result<Option<Attributes>, Failure> {
     // The lookup does not use the path, because the directory may have been renamed.
@@ -560,62 +483,4 @@ async fn current_file(client: &Client, to: &WriteTarget) -> Result<Option<Attrib
         Err(Failure::Refused(Refusal::NoSuchName)) => Ok(None),
         found => found.map(Some),
     }
-}
-
-/// Give the hidden file `ino` the owner, mode, access list and attributes of the target, so that the same users as
-/// before can access it. `current` is the target now, and `old` is the target at the start of the write. If the target
-/// was removed in between, only its owner and mode are still known.
-async fn copy_attributes(
-    client: &Client,
-    ino: Ino,
-    old: Option<&Attributes>,
-    current: Option<&Attributes>,
-) -> Result<(), Failure> {
-    let Some(file) = current.or(old) else { return Ok(()) };
-    let set = |changes| client.run(Command::SetAttributes { ino, changes });
-    let mode = mode_after_write(file.mode);
-
-    // In a file with an access list, the group bits of the mode are the limit for all entries of the list. Without the
-    // list, they would grant that much to the file's group. So only the owner gets access until the list is set.
-    let for_owner = AttributeChanges {
-        uid: Some(file.uid),
-        gid: Some(file.gid),
-        mode: Some(mode & OWNERS_BITS),
-        ..AttributeChanges::default()
-    };
-    set(for_owner).await?;
-    if let Some(current) = current {
-        let acl = client.xattr(current.ino, AclKind::Access.name().into()).await?;
-        client.run(Command::SetAcl { ino, kind: AclKind::Access, acl, keep_setgid: true }).await?;
-        copy_xattrs(client, ino, current.ino).await?;
-    }
-    set(AttributeChanges { mode: Some(mode), ..AttributeChanges::default() }).await
-}
-
-/// A write clears setuid and setgid, unless root writes.
-fn mode_after_write(mode: u32) -> u32 {
-    if rustix::process::geteuid().is_root() { mode } else { mode & !PRIVILEGES }
-}
-
-/// Make the extended attributes of `ino` the same as those of `from`, except the access list and the capabilities.
-async fn copy_xattrs(client: &Client, ino: Ino, from: Ino) -> Result<(), Failure> {
-    let names = plain_xattrs(client, from).await?;
-    // An earlier attempt of `replace_by_rename` may have copied attributes that the target no longer has.
-    for name in plain_xattrs(client, ino).await?.into_iter().filter(|name| !names.contains(name)) {
-        client.run(Command::RemoveXattr { ino, name }).await?;
-    }
-    for name in names {
-        let Some(value) = client.xattr(from, name.clone()).await? else { continue };
-        client.run(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;
-    }
-    Ok(())
-}
-
-/// The names of a file's *plain* attributes: all except the access list, which has a command of its own, and the file
-/// capabilities, which a write clears.
-async fn plain_xattrs(client: &Client, ino: Ino) -> Result<Vec<Bytes>, Failure> {
-    // Each name in the list ends with a zero byte.
-    let list = client.ask(ask::list_xattrs(ino)).await?;
-    let is_plain = |name: &Bytes| !name.is_empty() && *name != AclKind::Access.name() && *name != CAPABILITIES;
-    Ok(list.split(|byte| *byte == 0).map(Bytes::copy_from_slice).filter(is_plain).collect())
 }

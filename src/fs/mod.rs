@@ -39,7 +39,6 @@ mod commands;
 pub mod fragmentation;
 mod interface;
 mod queries;
-mod released; // Earlier names of methods, kept for programs that use the library. It belongs to no layer.
 mod shadow;
 mod state;
 #[cfg(test)]
@@ -71,11 +70,3 @@ pub use state::State;
 pub use state::export::{Importer, Item};
 pub use state::locks::Locks;
 pub use state::touched::Object;
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use fragmentation as wear;
-#[doc(hidden)]
-pub use {Allowance as Room, Location as Place, LockStatus as LockStanding, RejectionReason as Unfit, syntax as words};
-#[doc(hidden)]
-pub use {DelegationStatus as Receipt, DeletedFilesFilter as FormerPlace, HasUsed as Orphans};

@@ -48,7 +48,6 @@ mod mount;
 mod mounted;
 mod operations;
 mod outage;
-mod released;
 mod replay;
 mod requests;
 mod respond;
@@ -70,13 +69,7 @@ pub use mount::siblings::Siblings;
 pub use mount::{MountError, Unmount, flags_of, remount, try_unmount};
 pub use mount::{kernel, table};
 pub use operations::fenced::{FencedProcess, Fences};
-#[doc(hidden)]
-pub use released::{cgroup, proc};
 pub use replay::calls::replay_orders;
 pub use respond::log_of_killed_caller;
 pub use running::Mount;
 pub use start::{Unserved, mount};
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use fencing::queue_marker::ForeignMarker as ForeignNote;

@@ -62,7 +62,6 @@ mod open;
 mod options;
 mod read;
 mod recovery;
-mod released;
 mod segment;
 mod sidecar;
 mod snapshots;
@@ -93,10 +92,6 @@ pub use recovery::FetchEntries;
 pub use segment::ReadAhead;
 pub use snapshots::file::{SnapshotId, SnapshotReader, StagedSnapshot};
 pub use space::FreeSpace;
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use {FreeSpace as Room, disk::read_only as untouched};
 
 /// Longest vote, in bytes.
 pub const VOTE_BYTES_MAX: usize = 1024;
@@ -221,12 +216,6 @@ impl Log {
     #[doc(hidden)]
     pub fn free_space_after(&self, freed_bytes: u64) -> FreeSpace {
         self.shared.free_space_after(freed_bytes)
-    }
-
-    /// An earlier name, kept for programs that use the library.
-    #[doc(hidden)]
-    pub fn room(&self) -> FreeSpace {
-        self.free_space()
     }
 
     /// Returns the bytes that the next snapshot may use, and its expected size: one and a half times that of the last

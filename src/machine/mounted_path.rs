@@ -36,7 +36,7 @@ const CANDIDATES_MAX: usize = 4;
 pub struct Mount {
     /// The mount's entry in the kernel's table.
     pub entry: MountInfo,
-    /// `None`: the mount does not answer, or is of an earlier release.
+    /// `None`: the mount does not answer.
     pub origin: Option<Origin>,
 }
 
@@ -211,12 +211,9 @@ pub fn is_on_keelfs(file: &File) -> io::Result<bool> {
         return Ok(entry.is_ours());
     }
     // A chroot may hide the mount from the table, so ask the mount for its origin. If that names another device than
-    // the file's, a file system on top has passed it on. A mount of an earlier release has no origin, and is recognized
-    // by the attribute `keelfs.version`.
-    Ok(match read_origin(|value| fgetxattr(file, Origin::ATTRIBUTE, value)) {
-        Some(origin) => origin.device == Some(device),
-        None => fgetxattr(file, "keelfs.version", &mut [0_u8; 0]).is_ok(),
-    })
+    // the file's, a file system on top has passed it on.
+    let origin = read_origin(|value| fgetxattr(file, Origin::ATTRIBUTE, value));
+    Ok(origin.is_some_and(|origin| origin.device == Some(device)))
 }
 
 /// The kernel's entries for all mounts in the namespace of this thread, of any file system.

@@ -8,8 +8,6 @@
 //! * [`learn`] fetches the entries of a node. So a node that was down gets that revocation later, and so do clients.
 //!   The request carries a *digest*, a hash of the caller's ledger. The node sends its entries only if its own digest
 //!   differs.
-//!
-//! Nodes of earlier releases refuse both requests.
 
 use super::identity::Caller;
 use super::keys::{Entry, Keys, LedgerPart, Serial};
@@ -19,9 +17,6 @@ use bytes::Bytes;
 use keelfs_base::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 use std::time::Instant;
-
-/// A node of an earlier release refuses the requests with a reason that contains these words. It gives no other sign.
-const UNKNOWN_KIND: &str = "message kind";
 
 /// A request to a node. It is sent as the body of a message, because it can be too large for the message's header.
 #[derive(Serialize, Deserialize)]
@@ -49,8 +44,6 @@ struct Response {
 /// Why a request about the ledger has failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum GossipError {
-    #[error("it runs an earlier release")]
-    Unsupported,
     #[error("{0}")]
     NoResponse(String),
     #[error("{0}")]
@@ -84,7 +77,6 @@ pub async fn tell(link: &Link, entry: Entry, deadline: Instant) -> Result<(), Go
 async fn call(link: &Link, request: &Request, deadline: Instant) -> Result<Response, GossipError> {
     match link.call(message(request)?, deadline).await {
         Ok(response) => Ok(codec::decode("ledger", &response.body)?),
-        Err(NetError::Refused { why, .. }) if why.contains(UNKNOWN_KIND) => Err(GossipError::Unsupported),
         Err(NetError::Refused { why, .. }) => Err(GossipError::Failed(why)),
         Err(why) => Err(GossipError::NoResponse(why.to_string())),
     }

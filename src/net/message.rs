@@ -50,13 +50,6 @@ pub enum Purpose {
     Client,
 }
 
-impl Purpose {
-    /// An earlier name, kept for programs that use the library.
-    #[doc(hidden)]
-    #[allow(non_upper_case_globals)]
-    pub const Pulse: Purpose = Purpose::Control;
-}
-
 /// Why a call returned no response.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NetError {

@@ -71,13 +71,9 @@ pub use message::{Message, NetError, Purpose};
 pub use reach::{answer_at, is_hopeless, reaches};
 pub use release::Release;
 pub use server::{Handler, Server};
-pub use tls_error::{DateError, depends_on_clock, has_expired, is_revocation};
+pub use tls_error::{DateError, is_revocation};
 pub use users::Users;
 pub use wire::{Dialer, Listener, Port, Wire, dial_through, listen};
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use {AdmissionCheck as Judge, Rejection as Expulsion};
 
 /// For fuzzing: do these bytes begin with a complete frame?
 #[doc(hidden)]

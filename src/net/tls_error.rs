@@ -81,15 +81,3 @@ pub(super) fn describe(error: &TlsError) -> String {
         other => other.to_string(),
     }
 }
-
-/// Whether this is the text of any [`DateError`]. Kept for programs that use the library; keelfs itself tests the type.
-#[doc(hidden)]
-pub fn depends_on_clock(why: &str) -> bool {
-    why.contains("by the clock of")
-}
-
-/// Whether this is the text of [`DateError::Expired`]. Like [`depends_on_clock`], it is kept for users of the library.
-#[doc(hidden)]
-pub fn has_expired(why: &str) -> bool {
-    why.contains("has expired, by the clock of this machine")
-}

@@ -30,13 +30,6 @@ pub enum Exit {
     Setup = 78,
 }
 
-// Earlier names, kept for programs that use the library.
-impl Exit {
-    #[doc(hidden)]
-    #[expect(non_upper_case_globals)]
-    pub const NoMajority: Exit = Exit::Unavailable;
-}
-
 impl From<Exit> for std::process::ExitCode {
     fn from(exit: Exit) -> std::process::ExitCode {
         std::process::ExitCode::from(exit as u8)

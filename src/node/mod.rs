@@ -368,12 +368,6 @@ impl Node {
         proxy
     }
 
-    /// An earlier name, kept for programs that use the library.
-    #[doc(hidden)]
-    pub fn volume(&mut self, purpose: &str) -> Proxy {
-        self.proxy(purpose)
-    }
-
     pub fn status(&self) -> NodeStatus {
         (self.status)()
     }

@@ -232,7 +232,3 @@ impl Links {
 pub fn lost(error: &NetError) -> TryError {
     if error.may_have_arrived() { TryError::Unknown } else { Unavailable::Unreachable.into() }
 }
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use {ConnectionKind as Lane, Destination as To};

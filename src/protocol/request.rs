@@ -156,7 +156,7 @@ requests! {
     /// Mounts send this regularly, so the node also uses the response to ask for their open files: while the node runs
     /// a [`ListOpenFiles`], the response has a body, and the mount then sends a [`ReportOpenFiles`].
     GetOrphans { session: SessionId, after: Ino } -> Orphans(Vec<Ino>);
-    /// Wait until the node's applied index is above `seen`, or the time is up. Returns that index.
+    /// Nobody sends this. It keeps the positions of the later requests.
     AwaitChange { seen: LogIndex, wait_ms: u32 } -> Index(LogIndex);
     GetStatus {} -> Status(Box<NodeStatus>);
     /// Get the state's hash right after this entry. `None`: the entry was not applied in time, or its hash is no longer

@@ -31,25 +31,6 @@ pub struct Executed {
     pub uncertain: bool,
 }
 
-// Earlier names, kept for programs that use the library. keelfs no longer needs these two functions: encoding a
-// response now converts it to the form that all releases understand, and decoding restores it.
-#[doc(hidden)]
-impl Executed {
-    /// The outcome in the form that all releases understand, and the body from which the exact refusal is restored.
-    pub fn for_all_releases(outcome: Outcome) -> (Executed, Bytes) {
-        let executed = Executed { outcome, uncertain: false };
-        let response = Submit::to_response(Ok(executed.clone()));
-        let Some((older, body)) = response.compatible_form() else { return (executed, Bytes::new()) };
-        (Submit::from_response(older.into_owned()).unwrap_or(executed), body)
-    }
-
-    /// The inverse of `for_all_releases`.
-    pub fn with_exact_refusal(self, body: &Bytes) -> Executed {
-        let response = Submit::to_response(Ok(self.clone())).restored_from(body);
-        Submit::from_response(response).unwrap_or(self)
-    }
-}
-
 /// Translates a command's result to and from a response. Clients send the pair `(Submit, Option<ClusterTime>)`, whose
 /// implementation below reuses this translation.
 impl Call for Submit {

@@ -415,13 +415,12 @@ fn errors_have_the_responses_that_earlier_releases_expect() {
     }
 }
 
-/// The earlier release cannot decode `QuotaExceeded`, and would send the command again until its time is up.
 #[test]
-fn clients_of_the_earlier_release_get_a_refusal_that_they_know() {
+fn a_refusal_in_its_compatible_form_is_restored() {
     for refusal in [Refusal::QuotaExceeded, Refusal::NoSpace, Refusal::Invalid] {
-        let (sent, body) = Executed::for_all_releases(Err(refusal.clone()));
-        assert_ne!(sent.outcome, Err(Refusal::QuotaExceeded));
-        assert_eq!(sent.with_exact_refusal(&body).outcome, Err(refusal));
+        let executed = Executed { outcome: Err(refusal), uncertain: false };
+        let sent = Submit::to_response(Ok(executed.clone())).message(Bytes::new());
+        assert_eq!(Submit::from_response(Response::from_message(&sent).unwrap()), Ok(executed));
     }
 }
 

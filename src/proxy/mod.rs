@@ -35,7 +35,6 @@ pub mod ask;
 mod behind;
 mod client;
 mod interface;
-mod released;
 mod session;
 mod transaction;
 
@@ -51,8 +50,7 @@ pub use transaction::{InUse, Sender};
 
 use behind::WriteBehindClient;
 use bytes::Bytes;
-use keelfs_fs::{Command, Credentials, Ino, LockWait, LogIndex, Request, SessionId};
-use keelfs_protocol::AwaitChange;
+use keelfs_fs::{Command, Credentials, Ino, LockWait, SessionId};
 use session::lock_waits::{LockWaiter, LockWaits};
 use session::shared::ProxyParts;
 use std::sync::{Arc, OnceLock};
@@ -70,23 +68,12 @@ pub struct Proxy {
     lock_waits: LockWaits,
 }
 
-/// [`Request::sessionless`] under its name in an earlier release, kept for programs that use the library.
-pub fn sessionless(command: Command) -> Request {
-    Request::sessionless(command)
-}
-
 impl Client {
     /// A proxy with a session of its own. `label` describes the session to people. Must be called within a tokio
     /// runtime.
     pub fn proxy(&self, label: &str) -> Proxy {
         self.follow_members();
         Proxy::new(self, label)
-    }
-
-    /// An earlier name, kept for programs that use the library.
-    #[doc(hidden)]
-    pub fn volume(&self, label: &str) -> Proxy {
-        self.proxy(label)
     }
 }
 
@@ -159,13 +146,6 @@ impl Proxy {
         }
     }
 
-    /// Wait until the state may have changed since `seen` (0: return at once), or until the deadline. Returns the
-    /// node's applied index, or `seen` if the request has failed or the node lags behind `seen`.
-    pub async fn changed_since(&self, seen: LogIndex, deadline: Instant) -> LogIndex {
-        let changed = self.shared.client.ask(|wait_ms| AwaitChange { seen, wait_ms }, deadline).await;
-        changed.map_or(seen, |index| index.max(seen))
-    }
-
     /// For a lock request that waits in the cluster's queue: a handle with which its caller sleeps until the wait may
     /// have ended.
     #[doc(hidden)]
@@ -194,10 +174,6 @@ impl Proxy {
         }
     }
 }
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use CacheGuard as Held;
 
 #[cfg(test)]
 mod tests;

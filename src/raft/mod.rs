@@ -46,8 +46,6 @@ mod members;
 mod parts;
 mod peers;
 mod recover;
-// Earlier names of methods, which belong to no layer.
-mod released;
 mod repair;
 mod replica;
 mod start;
@@ -82,15 +80,6 @@ pub use replica::gauges::Gauges;
 pub use replica::rewriter::Rewriting;
 pub use storage::entries::supply;
 pub use stored::StoredTree;
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use {
-    LeaseCounts as LeaseHolders, LocalAnswer as Local, LogEnd as Remains, ReplicaFailure as Ending,
-    TargetRole as Becomes,
-    keelfs_base::uptime::{Awake, since_boot},
-    log_end as remains,
-};
 
 /// The default log filter of a node. openraft's messages are for its developers: it warns several times a second about
 /// an unreachable peer, and reports calls that fail during a stop as errors.

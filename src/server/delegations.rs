@@ -21,8 +21,7 @@ use futures_util::future::try_join_all;
 use keelfs_base::limits::{DELEGATIONS_MAX, GRANT_INODES_MAX, QUEUE_BYTES_MAX};
 use keelfs_base::timing::{HOLDER_SILENT_NS, RECALL_TIME_MIN};
 use keelfs_fs::{
-    Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, DelegationStatus, LogIndex, Queued, QueuedStep,
-    Refusal, Request, Sequence, SessionId, State,
+    Blocked, Cause, Command, DelegationStatus, LogIndex, Queued, QueuedStep, Request, Sequence, SessionId, State,
 };
 use keelfs_protocol::{Flush, Tried, TryError, Unavailable, check_body, deadline};
 use keelfs_raft::{Replica, wall_clock};
@@ -162,8 +161,6 @@ impl Delegations {
     /// needs a majority, and the other nodes may be about to stop too.
     pub async fn drain(&self, deadline: Instant) {
         self.is_stopping.store(true, Relaxed);
-        // The cause `Shutdown` came with the format of courtesy. In an older format, `Upgrade` stands in for it.
-        let cause = if self.replica.state().format() >= COURTESY_FORMAT { Cause::Shutdown } else { Cause::Upgrade };
         let mut already_recalled = Vec::new();
         while Instant::now() < deadline {
             // Wait only for the holders that have renewed their sessions recently. A silent one may never respond.
@@ -173,7 +170,7 @@ impl Delegations {
             }
             delegations.retain(|delegation| !already_recalled.contains(delegation));
             for delegation in delegations {
-                let proposed = self.propose_recall(Blocked { delegation, cause }, deadline).await;
+                let proposed = self.propose_recall(Blocked { delegation, cause: Cause::Shutdown }, deadline).await;
                 if proposed.is_ok() {
                     already_recalled.push(delegation);
                 }
@@ -188,9 +185,6 @@ impl Delegations {
         // Without entries, the holder only asks about its delegation.
         if flush.entries.is_empty() {
             let state = self.replica.state();
-            if state.format() < DELEGATIONS_FORMAT {
-                return Ok(Err(Refusal::Unsupported));
-            }
             let asked_inodes = &[];
             return Ok(Ok(state.delegation_status(flush.session, asked_inodes).into()));
         }

@@ -35,7 +35,3 @@ mod scoped;
 pub use dispatch::Dispatch;
 pub use requests::{Server, Traffic, report_units_down};
 pub use scoped::ScopedServer;
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use ScopedServer as Limited;

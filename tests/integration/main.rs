@@ -20,6 +20,5 @@ mod linearizability;
 // The source, the scripts and the manual.
 mod faults;
 mod layers;
-mod library;
 mod scripts;
 mod semantics;

@@ -110,7 +110,6 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::VoteNotSynced => &["votes: "],
         Bug::WallClockExpiry | Bug::ExpiryWithoutRecheck => &["expired before "],
         Bug::UnorderedReaddir => &["a directory listing shows "],
-        Bug::RestoredLeader => &[],
         Bug::CasNotAtomic => &["linearizability of register "],
         Bug::UnlinkWithoutCheck => &["linearizability of name "],
         Bug::TruncatedDamage => &["durability: "],

@@ -3,7 +3,7 @@
 //! A restore builds its tree in a hidden directory, and then replaces the old tree in one step. So both trees exist for
 //! a while, and with ordinary commands, a directory that fills more than half of its quota could not be restored. A
 //! restore therefore uses its own commands, the [`RestoreStep`]s. Quotas can refuse only the step that makes the tree
-//! visible. If some nodes run a release without these commands, the ordinary ones are sent instead.
+//! visible.
 //!
 //! A backup stores the expiry and the quota of an inode among its extended attributes, as `user.keelfs.expires` and
 //! `user.keelfs.quota`.
@@ -26,8 +26,6 @@ pub const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds
 pub struct StepSender {
     /// Acts as root, because a restore sets any owner, and quotas.
     pub client: Client,
-    /// Whether all nodes know [`Command::Restore`].
-    pub has_restore_steps: bool,
 }
 
 impl StepSender {
@@ -45,22 +43,8 @@ impl StepSender {
     ) -> Result<Attributes, Failure> {
         let Location { parent, name } = at;
         let length = data.len() as u32;
-        if self.has_restore_steps {
-            let step = RestoreStep::Make { parent, name, node, changes, length };
-            return self.client.execute(Command::Restore(step), data).await;
-        }
-
-        // The ordinary commands that create an inode take neither an owner nor times. So a second command sets all
-        // attributes. Until then the inode has the mode 0, which gives no user access to it.
-        let command = if node == NewNode::File {
-            let only_if_missing = Expected::Version(LogIndex(0));
-            Command::Put { parent, name, expected: only_if_missing, expiry: ExpiryChange::Keep, mode: 0, length }
-        } else {
-            Command::Make { parent, name, node, mode: 0, umask: 0 }
-        };
-        let made: Attributes = self.client.execute(command, data).await?;
-        self.set_attributes(made.ino, changes).await?;
-        Ok(made)
+        let step = RestoreStep::Make { parent, name, node, changes, length };
+        self.client.execute(Command::Restore(step), data).await
     }
 
     /// As [`StepSender::make`], for an inode that is to expire.
@@ -88,18 +72,12 @@ impl StepSender {
 
     pub async fn write(&self, ino: Ino, offset: u64, data: Bytes) -> Result<(), Failure> {
         let length = data.len() as u32;
-        let command = if self.has_restore_steps {
-            Command::Restore(RestoreStep::Write { ino, offset, length })
-        } else {
-            Command::Write { ino, offset, length }
-        };
+        let command = Command::Restore(RestoreStep::Write { ino, offset, length });
         self.client.submit(command, data).await.map(drop)
     }
 
     /// Let the file `to` share the data of the file `from` in a snapshot, without copying the bytes. One command may
     /// cover only a part of the file, so it is repeated. A file that consists only of holes needs no command.
-    ///
-    /// This needs no fallback to ordinary commands, because a cluster that has snapshots knows [`Command::Restore`].
     pub async fn share(&self, from: &Attributes, to: Ino) -> Result<(), Failure> {
         let mut offset = 0;
         while from.allocated > 0 && offset < from.size {
@@ -111,12 +89,7 @@ impl StepSender {
     }
 
     pub async fn link(&self, ino: Ino, Location { parent, name }: Location) -> Result<(), Failure> {
-        let command = if self.has_restore_steps {
-            Command::Restore(RestoreStep::Link { ino, parent, name })
-        } else {
-            Command::Link { ino, parent, name }
-        };
-        self.submit(command).await
+        self.submit(Command::Restore(RestoreStep::Link { ino, parent, name })).await
     }
 
     pub async fn unlink(&self, Location { parent, name }: Location) -> Result<(), Failure> {

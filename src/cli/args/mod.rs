@@ -227,8 +227,7 @@ pub enum Subcommand {
     Read(ReadArgs),
     /// Replace or create a whole file; prints its new version
     #[command(after_help = "The content is replaced in one step, \
-        and the file keeps its owner, permissions, attributes, expiry and other names. Until all nodes run 0.3.0, a write above \
-        1 MiB leaves the old content under its other names.\n\n\
+        and the file keeps its owner, permissions, attributes, expiry and other names.\n\n\
         Examples:\n  echo hello | keelfs write /greeting\n  keelfs write /token secret.txt --ttl 30s")]
     Write(WriteArgs),
     /// Replace a whole file if its version is VERSION; prints the resulting version

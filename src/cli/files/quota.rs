@@ -4,7 +4,7 @@ use crate::cli::args::QuotaArgs;
 use crate::cli::output::{self, Output, columns, for_stdout};
 use crate::cli::resolve;
 use crate::client::{Client, TreePath};
-use crate::fs::{Ino, QuotaUse, Refusal};
+use crate::fs::{Ino, QuotaUse};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::proxy::{Failure, ask};
 use crate::text::size;
@@ -44,12 +44,7 @@ async fn fetch_quotas(tree: &Client, path: &TreePath) -> Result<Vec<QuotaUse>, F
 }
 
 fn failed(path: &TreePath, failure: &Failure) -> ExitError {
-    match failure {
-        Failure::Refused(Refusal::Unsupported) => {
-            ExitError::failed("cannot list quotas: the nodes run an earlier release, which has none; upgrade them")
-        }
-        _ => ExitError::call("list the quotas in", path, failure),
-    }
+    ExitError::call("list the quotas in", path, failure)
 }
 
 fn to_json(quota: &QuotaUse) -> Value {

@@ -4,20 +4,13 @@
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::fs::Refusal;
 use crate::machine::error::{ExitError, ExitResult};
-use crate::proxy::Failure;
 
 /// `keelfs metrics`
 pub async fn metrics(args: RemoteArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args)?;
     // The outer error comes from the check of access to the cluster. `response` is the result of the request itself.
     let response = remote.metrics().await?;
-    let metrics = response.map_err(|failure| match failure {
-        Failure::Refused(Refusal::Unsupported) => {
-            ExitError::failed("cannot read the metrics of this node: it runs an earlier release, which has none")
-        }
-        failure => ExitError::call("read", "the metrics of this node", &failure),
-    })?;
+    let metrics = response.map_err(|failure| ExitError::call("read", "the metrics of this node", &failure))?;
     output.show(&metrics, || metrics.trim_end().to_owned())
 }

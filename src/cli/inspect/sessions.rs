@@ -8,12 +8,12 @@
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
 use crate::cli::output::{Output, columns, duration, for_stdout};
-use crate::fs::{DelegationEntry, Refusal, SessionEntry};
+use crate::fs::{DelegationEntry, SessionEntry};
 use crate::limits::SESSION_FILES_COUNTED_MAX;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::all_sessions;
 use crate::monitor::health::clients::{self, ChangeRates, ClientReport};
-use crate::proxy::Failure;
+use crate::proxy::{Failure, ask};
 use crate::text::size;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -22,9 +22,8 @@ use std::time::Duration;
 pub async fn sessions(args: RemoteArgs, output: Output) -> ExitResult {
     let tree = find::cluster(&args)?.tree().await?;
     let sessions = all_sessions(&tree).await.map_err(|failure| cannot_list("sessions", &failure))?;
-    let delegations = tree.delegations().await.map_err(|failure| cannot_list("sessions", &failure))?;
-    // Nodes of earlier releases do not report the activity of clients. If this request fails, for that or any other
-    // reason, the sessions are listed without the clients' releases, options and rates.
+    let delegations = tree.ask(ask::delegations()).await.map_err(|failure| cannot_list("sessions", &failure))?;
+    // If this request fails, the sessions are listed without the clients' releases, options and rates.
     let activity = tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default();
     let reports = clients::clients(&activity);
 
@@ -45,15 +44,9 @@ pub fn rate_cells(ChangeRates { changes_per_second: changes, bytes_per_second: b
     [format!("{changes:.decimals$}"), size(bytes as u64)]
 }
 
-/// The error for a failure to list `what`, which is "sessions" or "locks". A node of an earlier release does not know
-/// the queries for these lists, and refuses them as `Unsupported`.
+/// The error for a failure to list `what`, which is "sessions" or "locks".
 pub fn cannot_list(what: &str, failure: &Failure) -> ExitError {
-    match failure {
-        Failure::Refused(Refusal::Unsupported) => ExitError::failed(format!(
-            "cannot list the {what}: the node that was asked runs an earlier release; upgrade it, or name an upgraded one with --node"
-        )),
-        failure => ExitError::call("list the", what, failure),
-    }
+    ExitError::call("list the", what, failure)
 }
 
 fn json_of(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[ClientReport]) -> Value {

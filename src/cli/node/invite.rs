@@ -13,7 +13,7 @@ use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::keys::authority::Authority;
 use crate::machine::keys::invite;
 use crate::machine::keys::registry::Registry;
-use crate::machine::keys::revoke::{Revocation, how_to_install, revoke};
+use crate::machine::keys::revoke::{Revocation, revoke};
 use crate::machine::setup::options;
 use crate::net::gossip::GossipError;
 use crate::net::keys::{CERTIFICATE_TIME, Invited, Ledger};
@@ -55,15 +55,10 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
 }
 
 async fn revoke_named(authority: &Authority<'_>, name: &str, remote: &RemoteArgs, output: Output) -> ExitResult {
-    let Revocation { list: list_file, count, refusing: refusing_nodes, has_old_nodes } =
+    let Revocation { list: list_file, count, refusing: refusing_nodes } =
         revoke(authority, name, find::cluster(remote)).await?;
     output.show(&json!({ "list": list_file.to_string_lossy(), "revoked": count, "nodes": refusing_nodes }), || {
-        // Nodes of earlier releases do not take the list of revoked certificates, so the user must install it there.
-        if has_old_nodes {
-            format!("Not all nodes refuse {name} yet. {}", how_to_install(&list_file, count))
-        } else {
-            format!("{name} is revoked. These nodes refuse its certificate: {}", refusing_nodes.join(", "))
-        }
+        format!("{name} is revoked. These nodes refuse its certificate: {}", refusing_nodes.join(", "))
     })
 }
 
@@ -99,7 +94,7 @@ async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) ->
     };
     // Warn of each node that responds, but does not give its copy of the ledger. A node that is down gets no warning.
     for node in &registry.nodes {
-        if let Err(why @ (GossipError::Failed(_) | GossipError::Unsupported)) = &node.contact {
+        if let Err(why @ GossipError::Failed(_)) = &node.contact {
             warn(&format!("{} does not list certificates: {why}", node.name));
         }
     }

@@ -16,7 +16,6 @@
 //! Courtesy also lets an idle cluster write fewer log entries: a mount that holds nothing need not renew its session in
 //! time ([`State::may_idle`]).
 
-use crate::interface::types::IDLE_FORMAT;
 use crate::state::outages::Courtesy;
 use crate::state::{Entry, State};
 use crate::{
@@ -51,14 +50,9 @@ impl State {
         }
     }
 
-    /// Whether the format of the state lets an idle cluster make fewer renewals and ticks.
-    pub fn allows_idling(&self) -> bool {
-        self.format >= IDLE_FORMAT
-    }
-
     /// Whether a mount may rely on courtesy, and renew this session seldom.
     pub fn may_idle(&self, session: SessionId) -> bool {
-        self.allows_idling() && self.deserves_courtesy(session) && !self.holds_anything(session)
+        self.deserves_courtesy(session) && !self.holds_anything(session)
     }
 
     /// Whether the session holds something that forbids idling. An idle mount is overdue most of the time, although it

@@ -21,7 +21,3 @@ mod tracker;
 
 pub use policy::{FragmentedWindow, RewritePolicy, SpareCapacity, Window};
 pub use tracker::FragmentationTracker;
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use {FragmentationTracker as Survey, FragmentedWindow as Worn, RewritePolicy as Judge, SpareCapacity as Room};

@@ -26,9 +26,6 @@ pub(crate) const TEMPORARY_FOLDERS_FORMAT: u32 = 15;
 /// The first format with the commands `ReplaceStaged` and `SetNamelessExpiry`, which `keelfs update` needs for large
 /// contents and for new files.
 pub(crate) const UPDATES_FORMAT: u32 = 15;
-/// From this format on, an idle cluster writes fewer entries: idle mounts may renew their sessions less often, and the
-/// leader may propose fewer ticks.
-pub(crate) const IDLE_FORMAT: u32 = 15;
 /// From this format on, a folder for temporary files can have a setting such as `1h unchanged`: each change of a file
 /// then renews the file's deadline. This format also adds `Cause::Expiry`, a reason to end a delegation.
 pub(crate) const UNCHANGED_FORMAT: u32 = 16;

@@ -84,17 +84,7 @@ impl ForeignMarker {
     }
 
     fn is_of_this_boot(&self) -> bool {
-        if let Some((_, boot)) = self.0.to_string_lossy().rsplit_once(BOOT_MARK) {
-            return boot == boot_id();
-        }
-        // The markers of earlier releases have no boot in their name. Such a marker is of this boot if it is locked,
-        // because no lock survives a reboot. For an unlocked marker, only its age can tell, although a change of the
-        // clock can falsify the age.
-        let modified = self.0.metadata().and_then(|file| file.modified()).ok();
-        let age = modified.and_then(|time| time.elapsed().ok());
-        // A marker whose age is unknown is kept too.
-        let may_be_written_since_boot = || age.is_none_or(|age| age <= keelfs_proxy::since_boot());
-        self.is_locked() || may_be_written_since_boot()
+        self.0.to_string_lossy().rsplit_once(BOOT_MARK).is_some_and(|(_, boot)| boot == boot_id())
     }
 
     /// The id of the cluster that the marker's mount uses: the part `CLUSTER` of the name.

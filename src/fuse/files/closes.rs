@@ -9,11 +9,10 @@
 
 use bytes::Bytes;
 use keelfs_base::limits::CLOSED_FILES_MAX;
-use keelfs_fs::{Command, Credentials, Ino, Refusal};
-use keelfs_proxy::{Failure, Proxy};
+use keelfs_fs::{Command, Credentials, Ino};
+use keelfs_proxy::Proxy;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Notify, watch};
@@ -28,8 +27,6 @@ const AHEAD_MAX: Duration = Duration::from_secs(3);
 const RENAME_DELAY_MAX: Duration = Duration::from_millis(500);
 /// The time limit of one report.
 const REPORT_TIME: Duration = Duration::from_secs(30);
-/// How long nothing is reported after the cluster has refused the command, because it has nodes of earlier releases.
-const UNSUPPORTED_TIME: Duration = Duration::from_secs(5);
 
 /// The handle of the task that reports closes.
 pub struct Closes {
@@ -45,8 +42,6 @@ struct ReportState {
     unreported: watch::Sender<Vec<Ino>>,
     /// Notified when a rename waits for a report.
     urgent: Notify,
-    /// The cluster has refused the last report as unsupported.
-    is_unsupported: AtomicBool,
 }
 
 impl Closes {
@@ -79,10 +74,7 @@ impl Closes {
 async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<ReportState>) {
     let mut limit = RateLimit { slot: Instant::now() };
     while let Some(first) = closed.recv().await {
-        let was_unsupported = shared.is_unsupported.swap(false, Relaxed);
-        // A report may be sent `AHEAD_MAX` before its slot (see `RateLimit`). So to wait for `UNSUPPORTED_TIME` after a
-        // refusal, the slot must advance by the sum of the two.
-        limit.advance_slot(if was_unsupported { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL });
+        limit.advance_slot();
         limit.wait_for_slot(&shared.urgent).await;
 
         // Report this close together with all that have arrived meanwhile.
@@ -106,8 +98,8 @@ struct RateLimit {
 }
 
 impl RateLimit {
-    fn advance_slot(&mut self, pause: Duration) {
-        self.slot = self.slot.max(Instant::now()) + pause;
+    fn advance_slot(&mut self) {
+        self.slot = self.slot.max(Instant::now()) + INTERVAL;
     }
 
     /// Wait until the slot is near enough, or until a rename needs the report.
@@ -127,7 +119,6 @@ impl RateLimit {
 /// Send one report, and then take its files off the list `unreported`, even after a failure. `inodes` must be sorted.
 async fn report_batch(proxy: Proxy, inodes: Vec<Ino>, deadline: Instant, shared: Arc<ReportState>) {
     let command = Command::Closed { inodes: inodes.clone() };
-    let reported = proxy.submit(Credentials::default(), command, Bytes::new(), deadline.into()).await;
-    shared.is_unsupported.store(reported == Err(Failure::Refused(Refusal::Unsupported)), Relaxed);
+    let _ = proxy.submit(Credentials::default(), command, Bytes::new(), deadline.into()).await;
     shared.unreported.send_modify(|all| all.retain(|ino| inodes.binary_search(ino).is_err()));
 }

@@ -6,10 +6,6 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use {damage_bytes as rot, occurrences as places};
-
 /// Damage each occurrence of `bytes` in the segments of a log. The flipped bit is in the fourth byte of the occurrence,
 /// so `bytes` must have at least four.
 pub fn damage_bytes(log: &Path, bytes: &[u8]) {

@@ -20,10 +20,6 @@ pub mod simulated;
 
 pub use real::{RealDisk, lacks_inodes};
 
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use damage as rot;
-
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::time::SystemTime;

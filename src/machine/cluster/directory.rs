@@ -189,11 +189,6 @@ impl ClusterDir {
         self.dir.join(FILE)
     }
 
-    /// Where releases up to 0.9.0 have kept a damaged `cluster.toml`. Such a file is deleted with the cluster.
-    pub fn damaged_file(&self) -> PathBuf {
-        self.dir.join("cluster.toml.damaged")
-    }
-
     pub fn data(&self, node: NodeId) -> PathBuf {
         self.dir.join(format!("node-{node}"))
     }

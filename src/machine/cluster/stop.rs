@@ -155,8 +155,6 @@ pub fn remove_cluster(cluster: &ClusterDir) -> ExitResult {
     if cluster.all_keys().exists() && cluster.config.tls {
         fs::remove_dir_all(cluster.all_keys()).context(|| format!("cannot delete {}", cluster.all_keys().display()))?;
     }
-    // Earlier releases may have left a copy of a damaged cluster.toml.
-    remove_if_there(&cluster.damaged_file())?;
     remove_if_there(&cluster.config_file())?;
     match fs::remove_dir(&cluster.dir) {
         Err(why) if why.kind() != std::io::ErrorKind::DirectoryNotEmpty => {

@@ -53,7 +53,7 @@ impl Swap {
         for (number, part) in content.chunks(PART_BYTES).enumerate() {
             let offset = number * PART_BYTES;
             let value = with_line(&format!("{id} {offset}"), part);
-            fsetxattr(file, "keelfs.stage", &value, XattrFlags::empty()).map_err(of_older_mount)?;
+            fsetxattr(file, "keelfs.stage", &value, XattrFlags::empty())?;
         }
         let value = format!("{id} {} {condition}", content.len()).into_bytes();
         Ok(Swap::Attribute { name: "keelfs.cas-staged", value })
@@ -64,7 +64,7 @@ impl Swap {
     pub fn of_new(mut file: File, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Swap> {
         if let Some(ns) = ttl_ns.filter(|ns| *ns > 0) {
             let value = format!("{ns}ns");
-            fsetxattr(&file, "keelfs.ttl", value.as_bytes(), XattrFlags::empty()).map_err(of_older_mount)?;
+            fsetxattr(&file, "keelfs.ttl", value.as_bytes(), XattrFlags::empty())?;
         }
         file.write_all(content)?;
         // With write-behind, this reports a lost write now, while it is certain that the update was not made.
@@ -98,13 +98,4 @@ impl Swap {
 
 fn with_line(line: &str, bytes: &[u8]) -> Vec<u8> {
     [line.as_bytes(), b"\n", bytes].concat()
-}
-
-/// A mount of an earlier release knows neither the attribute `stage`, nor an expiry of a file without a name, and fails
-/// with `EINVAL` or `ESTALE`. This turns these errors into `EOPNOTSUPP`, for which the caller advises an upgrade.
-fn of_older_mount(errno: Errno) -> io::Error {
-    match errno.raw_os_error() {
-        libc::EINVAL | libc::ESTALE => io::Error::from_raw_os_error(libc::EOPNOTSUPP),
-        _ => errno.into(),
-    }
 }

@@ -308,10 +308,6 @@ impl Update {
                  remove"
                     .into(),
             ),
-            Some(libc::EOPNOTSUPP) => (
-                Exit::Failed,
-                "a large content, and --ttl for a new file, need release 0.8.0 on the nodes and this mount".into(),
-            ),
             _ => (Exit::Failed, plain(why)),
         };
         // The message of `not_on_keelfs` may end in "did you mean PATH?", to which nothing is appended.

@@ -48,8 +48,8 @@ pub async fn create(
     drop(lock);
 
     // A certificate is *tracked* if all nodes record its uses from the start, so that the ledger can show that it is
-    // unused. Nodes of earlier releases record no uses.
-    let is_tracked = !registry.has_old_nodes();
+    // unused.
+    let is_tracked = true;
     registry.record(&name, invitation_entry(&name, &recorded_copy, is_tracked)?).await;
 
     // The cluster may have other CAs besides this one, so the new machine must trust all that this machine trusts.

@@ -117,11 +117,6 @@ impl Registry {
         join_all(self.nodes.iter_mut().map(|node| node.send(entry.clone()))).await;
     }
 
-    /// Whether a node runs a release that has no ledger.
-    pub fn has_old_nodes(&self) -> bool {
-        self.nodes.iter().any(|node| matches!(node.contact, Err(GossipError::Unsupported)))
-    }
-
     /// Whether `counts` holds for more than half of the voters.
     pub fn is_majority(&self, counts: impl Fn(&AskedNode) -> bool) -> bool {
         let voters = || self.nodes.iter().filter(|node| node.is_voter);

@@ -25,8 +25,6 @@ pub struct Revocation {
     pub count: usize,
     /// The names of the nodes that have stored the list, and so refuse the certificates.
     pub refusing: Vec<String>,
-    /// Whether a node runs a release that does not take the list.
-    pub has_old_nodes: bool,
 }
 
 /// Revokes all certificates with this name. `remote` is the cluster, or the reason why none was found. Without a
@@ -77,7 +75,7 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
     if refusing.is_empty() {
         return Err(undelivered(&list, count));
     }
-    Ok(Revocation { list, count, refusing, has_old_nodes: registry.has_old_nodes() })
+    Ok(Revocation { list, count, refusing })
 }
 
 async fn readiness_of(remote: &Remote) -> Option<Readiness> {
@@ -165,9 +163,6 @@ fn check_delivery(registry: &Registry, revoked_name: &str) -> ExitResult {
             // "learns of this when it returns": it cannot return, because the other nodes refuse it.
             Err(GossipError::NoResponse(_)) if is_called(address, revoked_name) => {}
             Err(GossipError::NoResponse(why)) => warn(&format!("{name} learns of this when it returns ({why})")),
-            Err(GossipError::Unsupported) => {
-                warn(&format!("{name} runs an earlier release, and still accepts the certificate"))
-            }
             Err(GossipError::Failed(why)) => {
                 return Err(ExitError::failed(format!(
                     "{name} has not stored the revocation: {why}. Solve that, and repeat the command"

@@ -39,17 +39,6 @@ fn boot_line() -> String {
     proc::boot_id() + "\n"
 }
 
-/// Leave the record of the mount at this path, if it has no record: earlier releases leave none.
-pub fn record_if_unknown(path: &Path) {
-    if let Some(mount) = mounted_at(path).filter(MountEntry::is_ours)
-        && mount.device_numbers().is_some_and(|device| !records().contains_key(&device))
-    {
-        // This fails for other users than root. They need no record, because only root restarts containers and
-        // services.
-        let _ = record(path);
-    }
-}
-
 /// The recorded mount points of this boot. A mount may be gone, and another file system may have its device by now.
 fn records() -> BTreeMap<Device, PathBuf> {
     let boot_line = boot_line();

@@ -10,10 +10,10 @@
 //!   the cluster has received them.
 
 use super::restarts::Findings;
-use crate::fs::{Command, Credentials, Harm, HitProgram, Refusal, SessionId};
+use crate::fs::{Command, Credentials, Harm, HitProgram, SessionId};
 use crate::fuse::Fences;
 use crate::limits::{INCIDENTS_MAX, PROGRAM_NAME_BYTES_MAX, REPORTED_PROGRAMS_MAX};
-use crate::proxy::{Failure, Proxy};
+use crate::proxy::Proxy;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -72,9 +72,7 @@ impl Reporter {
         let command = Command::ReportPrograms { fenced: affected.clone(), restarted };
         let deadline = Instant::now() + REPORT_TIME;
         match self.proxy.submit_within(session, Credentials::default(), command, Bytes::new(), deadline).await {
-            // Until an upgrade is complete, the cluster refuses reports as unsupported. Such a report is not repeated,
-            // so only the mount's log names the programs.
-            Ok(_) | Err(Failure::Refused(Refusal::Unsupported)) => {
+            Ok(_) => {
                 self.reported_in = Some(session);
                 self.reported = affected;
                 self.restarted.drain(..sent_restarts);

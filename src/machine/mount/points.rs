@@ -8,7 +8,6 @@
 //!
 //! Only mounts of type `fuse.keelfs` are ever unmounted. Mounts of other file systems are never changed.
 
-use super::dead_mounts;
 use super::guard::{MountPoint, is_closed};
 use super::probe::{Health, health};
 pub use crate::fuse::Unmount;
@@ -212,10 +211,6 @@ pub fn reopen(path: &Path) {
 
 /// Unmount, and leave the directory as it is.
 pub fn detach(path: &Path, how: Unmount) -> ExitResult {
-    // After a lazy unmount, programs may still hold the mount, but the kernel's table no longer lists it. To find those
-    // programs later, keelfs needs a record of the mount's device. A mount normally writes that record itself, but one
-    // of an earlier release does not. So the record is written now, while the table still has the device.
-    dead_mounts::record_if_unknown(path);
     let is_unmounted = try_unmount(path, how).context(|| format!("cannot unmount {}", path.display()))?;
     if is_unmounted { Ok(()) } else { Err(busy(path)) }
 }

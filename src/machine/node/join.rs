@@ -8,14 +8,12 @@
 //!
 //! The check comes first, because a member that can never start would have to be removed again.
 
-use super::changes::{change_members, no_member, outcome};
-use crate::fs::Refusal;
+use super::changes::{change_members, no_member};
 use crate::machine::console::warn;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::net::{NodeAddress, NodeId, answer_at, is_hopeless};
 use crate::node::{DataDirectory, InitOptions};
-use crate::proxy::Failure;
 use crate::raft::{MemberChange, NodeKind, RosterEntry, TargetRole};
 use crate::text::plain;
 use futures_util::future::join_all;
@@ -34,7 +32,7 @@ pub const RESERVE_FIRST: &str = "a reserved node id: see `keelfs member add --he
 pub struct NewRole {
     /// The role that the node gets once it has caught up.
     pub becomes: TargetRole,
-    /// `None`: the kind of the replaced node, or else a data node. Leaders of earlier releases accept only `None`.
+    /// `None`: the kind of the replaced node, or else a data node.
     pub kind: Option<NodeKind>,
 }
 
@@ -69,29 +67,12 @@ pub async fn add_member(
     NewRole { becomes, kind }: NewRole,
     what: &str,
 ) -> ExitResult<NodeId> {
-    // Use the oldest request that can express the change, so that leaders of earlier releases accept it. `Add` takes
-    // only an IP address, `AddNamed` also a host name, and `AddAs` also the kind of the node.
-    if let Some(kind) = kind {
-        let change = MemberChange::AddAs { place: node_address.clone(), name, becomes, kind };
-        return change_members(remote, change, what).await;
-    }
-    let add = |address| MemberChange::Add { address, name: name.clone(), becomes };
-    let add_by_name = match node_address {
-        NodeAddress::At(address) => return change_members(remote, add(*address), what).await,
-        named => MemberChange::AddNamed { place: named.clone(), name: name.clone(), becomes },
+    let place = node_address.clone();
+    let change = match kind {
+        Some(kind) => MemberChange::AddAs { place, name, becomes, kind },
+        None => MemberChange::AddNamed { place, name, becomes },
     };
-
-    // These are the steps of the function `change_members`, with a fallback for one error.
-    remote.check_access().await?;
-    match remote.change_members(add_by_name).await {
-        // Nodes of an earlier release do not accept host names, so give them the IP address.
-        Err(Failure::Refused(Refusal::Unsupported)) => {
-            let address =
-                node_address.looked_up().await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
-            change_members(remote, add(address), what).await
-        }
-        changed => outcome(changed, what),
-    }
+    change_members(remote, change, what).await
 }
 
 /// Like [`check_address`], but also accepts an address of another machine: the data directory may be prepared here, and

@@ -28,16 +28,15 @@ use tracing_subscriber::util::SubscriberInitExt;
 const LOG_VARIABLE: &str = "KEELFS_LOG";
 /// Pairs of a part, as filters and log lines name it, and a target that belongs to the part. If a target belongs to
 /// several parts, log lines show the first one.
-const PARTS: [(&str, &str); 10] = [
+const PARTS: [(&str, &str); 9] = [
     ("keelfs::cli", "keelfs::machine"),
     ("keelfs::telemetry", "keelfs_base::telemetry"),
     ("keelfs::log", "keelfs_log"),
     ("keelfs::net", "keelfs_net"),
     ("keelfs::raft", "keelfs_raft"),
-    ("keelfs::volume::server", "keelfs_server"),
-    ("keelfs::volume", "keelfs_server"),
-    ("keelfs::volume", "keelfs_protocol"),
-    ("keelfs::volume", "keelfs_proxy"),
+    ("keelfs::server", "keelfs_server"),
+    ("keelfs::protocol", "keelfs_protocol"),
+    ("keelfs::proxy", "keelfs_proxy"),
     ("keelfs::fuse", "keelfs_fuse"),
 ];
 
@@ -230,7 +229,7 @@ mod tests {
             with_targets("keelfs::client,keelfs::cli=off".into()),
             "keelfs::client,keelfs::cli=off,keelfs::machine=off"
         );
-        assert_eq!(with_targets("keelfs::volume".into()), "keelfs::volume,keelfs_server,keelfs_protocol,keelfs_proxy");
+        assert_eq!(with_targets("keelfs::server".into()), "keelfs::server,keelfs_server");
     }
 
     /// The events have the form that tracing-log gives to those of the crate `log`.

@@ -89,7 +89,7 @@ impl JoinPlan {
             return Err(ExitError::new(Exit::Unavailable, why));
         }
 
-        // Name the kind only where the default would be wrong, because leaders of earlier releases accept only `None`.
+        // Name the kind only where the default would be wrong.
         let replaced_witness = replaces.filter(|old| witnesses.contains(old));
         let kind = if is_witness {
             Some(NodeKind::Witness)

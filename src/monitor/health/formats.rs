@@ -6,29 +6,10 @@
 
 use super::problem::Problem;
 use super::report::{NodeReport, newest};
-use crate::fs::FORMAT;
+use crate::fs::{FORMAT, FORMAT_FLOOR};
 
-/// The format of the first release.
-const FIRST_FORMAT: u32 = 2;
-/// What each format above [`FIRST_FORMAT`] has brought, in order. `docs/upgrades.md` has the details.
-const FEATURES: [&str; (FORMAT - FIRST_FORMAT) as usize] = [
-    "O_TMPFILE",
-    "leases",
-    "quotas",
-    "restores beyond a quota",
-    "keelfs lock and txn",
-    "the rejection of late changes",
-    "write-behind",
-    "snapshots",
-    "write-behind that survives outages",
-    "defragmentation",
-    "locks that survive an outage",
-    "witnesses",
-    "folders for temporary files",
-    "default-ttl with unchanged, and a safe update --rename",
-    "keeping the newest snapshot of each schedule at all limits",
-    "expiries that are safe in moves, links and transactions",
-];
+/// What each format above the floor has brought, in order.
+const FEATURES: [&str; (FORMAT - FORMAT_FLOOR) as usize] = ["expiries that are safe in moves, links and transactions"];
 
 /// The current format of the state: the highest one that any node has applied. `None`: no node reports it.
 pub fn format(reports: &[NodeReport]) -> Option<u32> {
@@ -58,12 +39,12 @@ fn of_hold(format: u32, supported: u32) -> Problem {
 
 /// A node may run a later release than this program, and so support a format that [`FEATURES`] lacks.
 fn features_of(format: u32) -> String {
-    let known = format.checked_sub(FIRST_FORMAT + 1).and_then(|index| FEATURES.get(index as usize));
+    let known = format.checked_sub(FORMAT_FLOOR + 1).and_then(|index| FEATURES.get(index as usize));
     known.map_or_else(|| format!("those of format {format}"), |features| features.to_string())
 }
 
 fn of_old_nodes(reports: &[NodeReport], format: u32, newest_format: u32) -> Option<Problem> {
-    // A node that is down, or has a very old release, does not say which format it supports. It counts as old too.
+    // A node that is down does not say which format it supports. It counts as old too.
     let is_old = |report: &&NodeReport| report.format_supported.is_none_or(|supported| supported < newest_format);
     let old: Vec<String> = reports.iter().filter(is_old).map(name_and_version).collect();
     let what = format!("the state has format {format} instead of {newest_format}, because of {}", old.join(", "));

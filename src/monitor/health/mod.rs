@@ -75,7 +75,3 @@ pub use snapshots::SnapshotsReport;
 pub use watch::{Member, Overview, Storage, Watch};
 pub use witnesses::{WitnessReport, is_witness};
 pub use work::{Rate, Rates};
-
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use ClusterHealth as State;

@@ -28,8 +28,7 @@ pub fn setup(reports: &[NodeReport]) -> Vec<Problem> {
     }
     if let Some(groups) = groups(&keys, |keys| ListDigest { length: keys.revoked, hash: keys.revoked_hash }) {
         let what = format!("the nodes know different revoked certificates, so some of these still work: {groups}");
-        let advice = "nodes learn them from each other within seconds. Before release 0.6.0 they do not: copy the \
-                      CA's revoked.pem to those nodes, and run `systemctl reload keelfs` there";
+        let advice = "nodes learn them from each other within seconds; if this lasts, check that they reach each other";
         problems.push(Problem::warning("keys-differ", what, advice));
     }
     for (node, _) in keys.iter().filter(|(_, keys)| keys.reload_failed) {

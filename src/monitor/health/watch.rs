@@ -147,12 +147,6 @@ impl Watch {
         Watch { shows_paths, ..self }
     }
 
-    /// An earlier name, kept for programs that use the library.
-    #[doc(hidden)]
-    pub async fn look(&mut self) -> Option<Overview> {
-        self.sample().await
-    }
-
     /// Takes at most a few seconds. `None`: no node has ever responded.
     pub async fn sample(&mut self) -> Option<Overview> {
         if let Some(members) = self.members().await {

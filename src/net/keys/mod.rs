@@ -45,10 +45,6 @@ pub use load::valid_for;
 pub(crate) use peer::PeerCertificate;
 pub use summary::Summary;
 
-// Earlier names, kept for programs that use the library.
-#[doc(hidden)]
-pub use {LedgerPart as Scope, issue_scoped as issue_limited};
-
 use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig};
 use std::fmt;

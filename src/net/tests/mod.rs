@@ -281,7 +281,8 @@ async fn a_node_of_too_old_a_release_is_refused() {
     let header = keelfs_base::codec::encode("hello", &hello).unwrap();
     let call = Release::parse("0.10.7").unwrap().to_number();
     let message = message(message::KIND_HELLO, &header, "");
-    let response = send_raw(address, &frame::Frame { direction: frame::Direction::Request, call, message }.head()).await;
+    let response =
+        send_raw(address, &frame::Frame { direction: frame::Direction::Request, call, message }.head()).await;
     let response = String::from_utf8_lossy(&response);
     assert!(response.contains("node 3 runs keelfs 0.10.7") && response.contains("stop all nodes"), "{response}");
 }

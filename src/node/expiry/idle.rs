@@ -71,8 +71,7 @@ impl IdleSessions {
         // An idle mount that has not renewed its session for `IDLE_SILENCE_MAX` may have failed, so it is not counted.
         let responsive_and_idle =
             state.sessions_that_may_idle().filter(|(_, renewed)| between(*renewed, time) < IDLE_SILENCE_MAX);
-        // Older formats of the state do not allow idling.
-        let is_cluster_idle = state.allows_idling() && responsive_and_idle.count() == state.session_count();
+        let is_cluster_idle = responsive_and_idle.count() == state.session_count();
 
         // A member that has caught up got the last entry late, and so underestimates its age. That matters because a
         // new leader asks the voters for this age, and adds it to the entry's time (`raft::members::downtime`):

@@ -236,11 +236,6 @@ impl DataDirectory {
         self.write_identity()
     }
 
-    /// Take this node out of its cluster, into a new one of which it is the only member.
-    pub fn begin_new_cluster(&mut self) -> Result<(), ExitError> {
-        self.begin_cluster(Uuid::new_v4())
-    }
-
     /// For `keelfs recover`: take this node into a new cluster that [replaces](lineage) its present cluster. `log_end`
     /// is the index of the last entry in the node's log.
     ///

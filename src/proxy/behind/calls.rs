@@ -13,7 +13,6 @@ use super::programs::Programs;
 use crate::session::shared::ProxyParts;
 use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
-use keelfs_base::telemetry::repeated::Repeated;
 use keelfs_fs::{Answer, Ino, SessionId, Shadow};
 use keelfs_protocol::Failure;
 use parking_lot::Mutex;
@@ -65,7 +64,6 @@ pub(crate) struct WriteBehindClient {
     pub(super) request_filled: Notify,
     /// Tells the waiting calls that the sender may have changed `holder`.
     pub(super) progress: Notify,
-    pub(super) warnings: Repeated,
 }
 
 /// A query in flight.
@@ -82,7 +80,6 @@ impl WriteBehindClient {
             wake_sender: Notify::new(),
             request_filled: Notify::new(),
             progress: Notify::new(),
-            warnings: Repeated::default(),
         }
     }
 

@@ -11,46 +11,19 @@ use super::{Client, Route};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use keelfs_fs::{LogIndex, Refusal, SessionId};
-use keelfs_protocol::{AwaitEvents, Events, Failure, Gap, TryError, wait_ms};
+use keelfs_fs::{LogIndex, SessionId};
+use keelfs_protocol::{AwaitEvents, Events, Failure, Gap, wait_ms};
 use std::time::{Duration, Instant};
 
 /// The time limit of one request. If a node is silent for this long, the client moves to another node. A working node
 /// that has no events responds after half of this time.
 const POLL_TIME: Duration = Duration::from_secs(3);
 
-/// Why a node has sent no events.
-#[derive(Clone, Copy)]
-enum NoEvents {
-    /// The node runs an earlier release.
-    Unsupported,
-    /// The node has not answered.
-    Silent,
-    Gap(Gap),
-}
-
-impl NoEvents {
-    /// The reason to report for two nodes, if the second has the reason `next`.
-    fn combined_with(self, next: NoEvents) -> NoEvents {
-        match (self, next) {
-            // Report the history that reaches furthest back.
-            (NoEvents::Gap(Gap::Gone { oldest: known }), NoEvents::Gap(Gap::Gone { oldest })) if known <= oldest => {
-                self
-            }
-            (_, NoEvents::Gap(_)) => next,
-            // `Unsupported` claims that all nodes run earlier releases. The silent node may be the only upgraded one.
-            (NoEvents::Unsupported, NoEvents::Silent) => next,
-            _ => self,
-        }
-    }
-}
-
 impl Client {
     /// The events at or below a path that follow the entry `after`, without those of the session `except`. If nothing
     /// happens for a while, the list is empty. If `after` is `None`, this only returns the index of the newest entry.
     ///
-    /// The inner `Err` says why no node has these events. The outer `Err` is a failure of the call, such as the refusal
-    /// `Unsupported` if all nodes run earlier releases.
+    /// The inner `Err` says why no node has these events. The outer `Err` is a failure of the call.
     pub async fn events(
         &self,
         path: &Bytes,
@@ -64,39 +37,28 @@ impl Client {
             match answer {
                 // `ask` reports any timeout as `NoMajority`. The caller's deadline has not passed, so ask again.
                 Err(Failure::NoMajority) if Instant::now() < deadline => {}
-                Ok(Err(gap @ Gap::Gone { .. })) => return self.events_of_any(request, NoEvents::Gap(gap)).await,
-                Err(Failure::Refused(Refusal::Unsupported)) => {
-                    return self.events_of_any(request, NoEvents::Unsupported).await;
-                }
+                Ok(Err(gap @ Gap::Gone { .. })) => return Ok(self.events_of_any(request, gap).await),
                 answer => return answer,
             }
         }
     }
 
-    /// Ask all nodes, because another node may have a longer history or a newer release than the node in use, which has
-    /// sent no events for this `reason`.
-    async fn events_of_any(
-        &self,
-        request: impl Fn(u32) -> AwaitEvents,
-        mut reason: NoEvents,
-    ) -> Result<Result<Events, Gap>, Failure> {
+    /// Ask all nodes, because another node may have a longer history than the node in use, which has this `gap`.
+    async fn events_of_any(&self, request: impl Fn(u32) -> AwaitEvents, mut gap: Gap) -> Result<Events, Gap> {
         let nodes = self.inner.nodes.lock().all();
         let until = Instant::now() + POLL_TIME;
         let request = &request(wait_ms(until));
         let ask = |node| async move { self.try_at(&Route::Remote(node), request.clone(), &Bytes::new(), until).await };
         let mut answers: FuturesUnordered<_> = nodes.into_iter().map(ask).collect();
         while let Some(answer) = answers.next().await {
-            reason = reason.combined_with(match answer {
-                Ok((Ok(events), _)) => return Ok(Ok(events)),
-                Ok((Err(gap), _)) => NoEvents::Gap(gap),
-                Err(TryError::Unsupported) => NoEvents::Unsupported,
-                Err(_) => NoEvents::Silent,
-            });
+            match (answer, gap) {
+                (Ok((Ok(events), _)), _) => return Ok(events),
+                // Report the history that reaches furthest back.
+                (Ok((Err(Gap::Gone { oldest }), _)), Gap::Gone { oldest: known }) if known <= oldest => {}
+                (Ok((Err(other), _)), _) => gap = other,
+                (Err(_silent), _) => {}
+            }
         }
-        match reason {
-            NoEvents::Gap(gap) => Ok(Err(gap)),
-            NoEvents::Unsupported => Err(Failure::Refused(Refusal::Unsupported)),
-            NoEvents::Silent => Err(Failure::NoMajority),
-        }
+        Err(gap)
     }
 }

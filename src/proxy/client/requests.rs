@@ -15,7 +15,7 @@ use super::{Answered, Retry, Route, STALL_TIME, SendTo};
 use bytes::Bytes;
 use keelfs_base::codec;
 use keelfs_base::timing::LEASED_REQUEST_TIME;
-use keelfs_fs::{self as fs, Answer, Query, Refusal};
+use keelfs_fs::{self as fs, Answer, Query};
 use keelfs_protocol::links::{ConnectionKind, Destination};
 use keelfs_protocol::*;
 use std::net::SocketAddr;
@@ -76,15 +76,9 @@ impl Client {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<Answer, Failure> {
-        let ask = async |freshness| {
-            let request = |wait_ms| RunQuery { query: query.clone(), freshness, wait_ms };
-            let answer = self.ask_tree(request, deadline).await?.response;
-            answer.map_err(Failure::Refused)
-        };
-        match ask(freshness).await {
-            Err(failure) if lacks_confirmed_reads(&failure, freshness) => ask(Freshness::Linearizable).await,
-            answer => answer,
-        }
+        let request = |wait_ms| RunQuery { query: query.clone(), freshness, wait_ms };
+        let answer = self.ask_tree(request, deadline).await?.response;
+        answer.map_err(Failure::Refused)
     }
 
     /// Read at most [`READ_BYTES_MAX`] bytes of a file at any node, without the cache.
@@ -94,15 +88,9 @@ impl Client {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<(Head, Bytes), Failure> {
-        let ask = async |freshness| {
-            let request = |wait_ms| ReadFile { range, freshness, wait_ms };
-            let Answered { response, body, .. } = self.ask_tree(request, deadline).await?;
-            Ok((response?, body))
-        };
-        match ask(freshness).await {
-            Err(failure) if lacks_confirmed_reads(&failure, freshness) => ask(Freshness::Linearizable).await,
-            read => read,
-        }
+        let request = |wait_ms| ReadFile { range, freshness, wait_ms };
+        let Answered { response, body, .. } = self.ask_tree(request, deadline).await?;
+        Ok((response?, body))
     }
 
     /// Call any node with a request that changes nothing.
@@ -198,12 +186,6 @@ impl Client {
         let Ok(Ok(head)) = LeasedRead::from_response(response) else { return None };
         Some((head, bytes))
     }
-}
-
-/// Whether a node of an earlier release has refused [`Freshness::Confirmed`]. Such nodes ask a majority for every
-/// linearizable read, so the caller gets the same guarantee by asking again with [`Freshness::Linearizable`].
-fn lacks_confirmed_reads(failure: &Failure, freshness: Freshness) -> bool {
-    freshness == Freshness::Confirmed && *failure == Failure::Refused(Refusal::Unsupported)
 }
 
 /// Turn `Unknown` into `NoMajority`, for a request that changes nothing. `Unknown` means that a try may have changed

@@ -4,6 +4,7 @@
 use super::*;
 use bytes::BytesMut;
 use keelfs_base::limits::SESSION_TTL_NS;
+use keelfs_fs::LogIndex;
 use keelfs_fs::{
     Answer, AttributeChanges, ClusterTime, LockMode, NewNode, Piece, Query, Refusal, Reply, Request, Sequence, Stamp,
     State, Timestamp,

@@ -78,11 +78,9 @@ impl Leases {
     }
 
     /// The index that a node must have applied to answer a read: nobody has seen a later entry. `None`: this node is
-    /// not a trusted leader, or leases are not enabled, so a majority must confirm the index.
+    /// not a trusted leader, so a majority must confirm the index.
     pub fn read_index(&self) -> Option<LogIndex> {
-        if !self.is_enabled() || self.trust.promise().is_none() {
-            return None;
-        }
+        self.trust.promise()?;
         Some(LogIndex(self.table.lock().announced).max(self.published.applied()))
     }
 

@@ -10,9 +10,9 @@
 //! 4. When all nodes with a lease, the *holders*, have reported the entry and it is committed, the leader *announces*
 //!    it, which lets all nodes apply it.
 
+use super::Leases;
 use super::clients::Touched;
 use super::table::LeaseTable;
-use super::{CARRIED_REPORTS_FORMAT, Leases};
 use crate::base::blocking::compute;
 use crate::base::types::Entry;
 use keelfs_log::EntryId;
@@ -35,9 +35,7 @@ impl Leases {
                 cost.count(entries, |session| clients.has_session(session));
             }
             // The report of these entries waits a moment for the response to their append, which can carry it.
-            if self.published.state().format() >= CARRIED_REPORTS_FORMAT {
-                table.report_by.get_or_insert_with(|| Instant::now() + CARRY_TIME);
-            }
+            table.report_by.get_or_insert_with(|| Instant::now() + CARRY_TIME);
         }
         self.examine();
     }

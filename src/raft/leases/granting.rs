@@ -38,7 +38,7 @@ impl Leases {
     /// Respond to another node, which reports what it has heard, and asks for a lease or returns it.
     pub fn lease(&self, node: NodeId, request: &LeaseRequest) -> LeaseAnswer {
         let arrived = Instant::now();
-        let promise = self.trust.promise().filter(|_| self.is_enabled());
+        let promise = self.trust.promise();
         let holder = HolderId { node, run: request.run };
         let answer = self.table.lock().lease(holder, request, promise, arrived);
         // Committed entries may have waited for this report, or for the end of this lease. Wake the task that tells the

@@ -72,10 +72,6 @@ use table::LeaseTable;
 use tokio::sync::{Notify, watch};
 use touches::Touches;
 
-/// From this format of the state on, all nodes know the rules above, and leases are used.
-const LEASES_FORMAT: u32 = 4;
-/// From this format of the state on, the response to an append may carry a report of what its sender has heard.
-const CARRIED_REPORTS_FORMAT: u32 = 6;
 /// A node without readers for this time hands its lease back.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
@@ -133,11 +129,6 @@ impl Leases {
         let now = Instant::now();
         let has_lease = table.lease.is_some_and(|lease| lease.until > now);
         FarReaders { node_delay: table.cost.lasting_delay().filter(|_| has_lease), client: table.clients.farthest(now) }
-    }
-
-    /// Whether the cluster's format allows leases.
-    pub fn is_enabled(&self) -> bool {
-        self.published.state().format() >= LEASES_FORMAT
     }
 
     /// Wake the tasks that wait for a change of the table.

@@ -90,9 +90,6 @@ impl Leases {
     /// Ask whether this node may answer by itself now. `None`: it may not. The call counts as a read, so it also
     /// makes this node get or keep a lease.
     pub(super) fn request_permit(&self) -> Option<ReadPermit> {
-        if !self.is_enabled() {
-            return None;
-        }
         let is_trusted_leader = self.trust.promise().is_some();
         let mut table = self.table.lock();
         let now = Instant::now();

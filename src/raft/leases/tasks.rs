@@ -18,7 +18,7 @@
 //! example, `touches` in the table has the entries that have arrived, and the answers that they *touch*, or outdate.
 
 use super::table::{LeaseTable, NodeLease};
-use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, Leases};
+use super::{IDLE_TIME, Leases};
 use crate::base::types::{AppendRequest, LeaderId, LogId, Vote};
 use crate::peers::Peers;
 use crate::peers::messages::{self, LEASE, LeaseAnswer, LeaseRequest};
@@ -131,7 +131,7 @@ impl Leases {
     /// Decide whether this node must send a request to its leader now: to get, renew or return its lease, or to report
     /// entries. The table is updated as if the returned request were sent already.
     fn next_report(&self, own: NodeId) -> NextReport {
-        let leader = self.trust.leader().filter(|leader| leader.node_id != own && self.is_enabled());
+        let leader = self.trust.leader().filter(|leader| leader.node_id != own);
         let Some(leader) = leader else { return NextReport::Wait(LEASE_RENEW_AFTER) };
         let mut table = self.table.lock();
         let now = Instant::now();
@@ -158,7 +158,7 @@ impl Leases {
     }
 
     /// The report that the response to an append carries, which saves a separate request. `None`: this node has no
-    /// lease in the term of its last entry, or the cluster's format is too old for carried reports.
+    /// lease in the term of its last entry.
     ///
     /// The report counts as *delivered*, which means that it is not repeated. If the response is lost, the leader's
     /// changes wait for the next renewal.
@@ -168,7 +168,7 @@ impl Leases {
         // `report_by` holds a separate request back until this response, which is being sent now.
         table.report_by = None;
         let term = table.lease?.term;
-        if table.touches.received?.term != term || self.published.state().format() < CARRIED_REPORTS_FORMAT {
+        if table.touches.received?.term != term {
             return None;
         }
         let heard = table.heard(now);

@@ -73,9 +73,7 @@ impl Reader {
 
     /// An index at or above everything that completed before this call.
     async fn read_index(&self, freshness: Freshness, deadline: Instant) -> Result<LogIndex, TryError> {
-        // Only a cluster with leases needs a special request for a confirmed index. Without leases, a majority confirms
-        // every read index anyway, and the leader may run an earlier release that does not know that request.
-        if freshness == Freshness::Confirmed && self.replica.leases().is_enabled() {
+        if freshness == Freshness::Confirmed {
             return self.leader.read_index(LeaderCheck::ByMajority, deadline).await;
         }
         if self.leader.is_leader() {

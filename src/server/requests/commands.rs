@@ -140,13 +140,10 @@ impl Server {
     /// The body of a response to a command: the newest cluster time that this node knows, from its state or from the
     /// leader's last response. The client sends that time with its next commands, as `client_time`.
     pub(crate) fn time_as_body(&self) -> Bytes {
-        let state = self.inner.replica.state();
-        // Late commands are refused only from the format of `Command::Barrier` on. Before that, the body is empty.
-        let refuses_late_commands = state.format() >= Command::Barrier.format();
-        let own_time = if refuses_late_commands { Some(state.cluster_time()) } else { None };
+        let own_time = self.inner.replica.state().cluster_time();
         let leader_time = *self.inner.leader.links.heard.lock();
-        let newest = own_time.max(leader_time);
-        newest.map_or_else(Bytes::new, |time| Bytes::copy_from_slice(&time.0.to_le_bytes()))
+        let newest = own_time.max(leader_time.unwrap_or(own_time));
+        Bytes::copy_from_slice(&newest.0.to_le_bytes())
     }
 
     /// Handle a `Flush`, with which a mount with write-behind sends its queued changes.

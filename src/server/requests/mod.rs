@@ -120,7 +120,7 @@ impl Server {
             Request::KeepView(keep) => self.keep_view(keep, "/".into()).await,
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(reader.query_view(at, &query)),
             Request::EndView(end) => self.end_view(end),
-            Request::AwaitChange(wait) => self.await_change(wait).await,
+            Request::AwaitChange(_) => Response::Unknown,
             Request::AwaitLocks(wait) => self.await_locks(wait).boxed().await,
             Request::AwaitEvents(wait) => respond::<AwaitEvents>(self.await_events(wait).boxed().await),
             Request::GetCapacity(get) => respond::<GetCapacity>(Ok(reader.capacity(deadline(get.wait_ms)).await)),

@@ -1,4 +1,4 @@
-//! Requests that wait until something changes: the state, a session's waiting lock requests, or the files below a path.
+//! Requests that wait until something changes: a session's waiting lock requests, or the files below a path.
 //!
 //! A node cannot call its clients. So a client says what it has seen, and the node responds when there is something
 //! newer, or when the time is up.
@@ -13,14 +13,6 @@ use std::time::Instant;
 use tokio::time::timeout_at;
 
 impl Server {
-    /// Respond with the applied index, once it is above `seen`.
-    pub(super) async fn await_change(&self, AwaitChange { seen, wait_ms }: AwaitChange) -> Response {
-        let mut applied = self.inner.replica.applied();
-        // If the time is up without a change, the response has the old index.
-        let _ = timeout_at(deadline(wait_ms).into(), applied.wait_for(|applied| *applied > seen)).await;
-        respond::<AwaitChange>(Ok(*applied.borrow()))
-    }
-
     /// A request for a lock that is not free waits in the state, and the client must learn when that wait has ended.
     /// So respond with the session's first `count_max` waiting requests, and with the hash of that list, once the hash
     /// differs from `seen` or the time is up. `seen` is the hash in the client's previous response.

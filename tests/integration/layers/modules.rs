@@ -5,9 +5,6 @@ use super::source::{Source, Use, parse};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
-/// A module of this name only exports items under the paths of earlier releases. It belongs to no layer.
-const RELEASED: &str = "released";
-
 /// By path, such as `raft::storage`; the crate itself has an empty one.
 pub struct Modules(BTreeMap<String, Module>);
 
@@ -44,7 +41,7 @@ impl Modules {
         let text = std::fs::read_to_string(&file).unwrap_or_else(|e| panic!("cannot read {}: {e}", file.display()));
         let text = if path.is_empty() { text } else { as_one_crate(&text, root) };
         let source = parse(&text).unwrap_or_else(|e| panic!("cannot parse {}: {e}", file.display()));
-        for child in source.children.iter().filter(|child| child.name != RELEASED) {
+        for child in &source.children {
             let file = directory.join(format!("{}.rs", child.name));
             let inner = directory.join(&child.name);
             let file = if file.exists() { file } else { inner.join("mod.rs") };

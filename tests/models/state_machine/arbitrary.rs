@@ -290,11 +290,11 @@ proptest! {
         for prefix in ["", "user.keelfs.", "keelfs."] {
             let name = [prefix.as_bytes(), &name].concat();
             let value = [&value[..], &tail].concat();
-            if let Ok((command, body)) = words::set_attribute(Ino(2), &name, &value, XattrMode::Any) {
+            if let Ok((command, body)) = syntax::set_attribute(Ino(2), &name, &value, XattrMode::Any) {
                 prop_assert_eq!(command.body_length(), body.len() as u64);
                 prop_assert!(value.len() <= keelfs_base::limits::XATTR_VALUE_BYTES_MAX);
             }
-            let _ = words::remove_attribute(Ino(2), &name);
+            let _ = syntax::remove_attribute(Ino(2), &name);
         }
     }
 }

@@ -116,7 +116,7 @@ impl Restore {
         }
         // A cluster that has a snapshot always knows the commands for restores, the `RestoreStep`s, because they need
         // no newer format than snapshots do.
-        let steps = StepSender { client: self.live.clone(), has_restore_steps: true };
+        let steps = StepSender { client: self.live.clone() };
         let Location { parent: directory, name: to } = self.live.locate(&self.to).await?;
         let name = format!(".keelfs-copy-{}", uuid::Uuid::new_v4().simple());
         let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;

@@ -36,7 +36,7 @@ impl Staging {
         }
 
         let old_quota = steps::quota(&old.xattrs).unwrap_or_default();
-        self.finish_quota(old_quota, top.quota, *target_quota).await;
+        self.finish_quota(old_quota, top.quota, *target_quota);
         tokio::select! {
             () = self.remove_old() => {}
             () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with {}", self.removal_command())),
@@ -55,31 +55,20 @@ impl Staging {
 
     /// If the `saved` directory had another quota than the target's `old` one, tell the user which quota the target has
     /// now.
-    async fn finish_quota(&self, old: Quota, saved: Quota, target_quota: TargetQuota) {
+    fn finish_quota(&self, old: Quota, saved: Quota, target_quota: TargetQuota) {
         // If the archive of another program has no quota, that says nothing about the saved directory.
         let is_saved_known = self.plan.is_backup || saved.is_limited();
         if old == saved || !is_saved_known {
             return;
         }
-        let is_replaced = match target_quota {
-            TargetQuota::Kept => false,
-            // The command that published the tree has also set the quota.
-            TargetQuota::Replaced if self.steps.has_restore_steps => true,
-            // Some nodes run an earlier release, so an ordinary command has published the tree, and has set no quota.
-            TargetQuota::Replaced => {
-                self.steps.submit(Command::SetQuota { ino: self.plan.parent.ino, quota: saved }).await.is_ok()
-            }
-        };
-
         let path = &self.plan.path;
         let text = |quota: Quota| if quota.is_limited() { syntax::quota_text(quota) } else { "none".into() };
         let old = text(old);
         let new = text(saved);
-        if is_replaced {
-            (self.warn)(&format!("the quota of {path} was {old}, and is now that of the backup: {new}"))
-        } else {
-            (self.warn)(&format!("the quota of {path} stays {old}; the restored directory had {new}"))
-        }
+        (self.warn)(&match target_quota {
+            TargetQuota::Replaced => format!("the quota of {path} was {old}, and is now that of the backup: {new}"),
+            TargetQuota::Kept => format!("the quota of {path} stays {old}; the restored directory had {new}"),
+        })
     }
 
     async fn set_expiry(&self, ino: Ino, expiry: Option<ExpiryChange>) {

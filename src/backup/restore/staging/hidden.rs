@@ -6,9 +6,6 @@
 //! * If `/app` does not exist, the hidden directory is created in `/`, and later *renamed* to `/app`.
 //! * If `/app` exists, the hidden directory is created inside it, and the two later *exchange* their entries.
 //!
-//! Newer releases have special commands for restores, the [`RestoreStep`]s. The hidden directory is created with such a
-//! command, and a refusal shows that the restore must use ordinary commands instead.
-//!
 //! This file also computes how much the target can take, so that the upload of a tree that is too large fails early.
 
 use super::plan::{Placement, Plan};
@@ -16,7 +13,7 @@ use crate::backup::restore::steps::StepSender;
 use crate::backup::restore::upload::{Headroom, SavedAttributes, Upload};
 use crate::client::{Client, Error, Existing, TreePath};
 use crate::fs::*;
-use crate::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES, RESTORED_BYTES_MAX};
+use crate::limits::{EXCHANGED_NAME_BYTES, RESTORED_BYTES_MAX};
 use crate::proxy::Failure;
 use bytes::Bytes;
 
@@ -43,15 +40,8 @@ impl Staging {
         let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
         let location = Location { parent: plan.parent.ino, name: name.clone() };
 
-        // Try to create the directory with a `RestoreStep`. If that is refused as unsupported, some nodes run an
-        // earlier release, and the whole restore uses ordinary commands.
-        let mut steps = StepSender { client: client.as_root(), has_restore_steps: true };
-        let mut made = make_hidden(&steps, &location).await;
-        if made == Err(Refusal::Unsupported.into()) {
-            steps.has_restore_steps = false;
-            check_exchange(&steps, &plan, &name).await?;
-            made = make_hidden(&steps, &location).await;
-        }
+        let steps = StepSender { client: client.as_root() };
+        let made = make_hidden(&steps, &location).await;
 
         // The cleanup removes the hidden directory by this entry. `cookie` is a position in a listing, and is not
         // needed for that.
@@ -104,10 +94,9 @@ impl Staging {
         // An exchange moves the old and the new names of the target in one log entry, so their total size is limited.
         // A rename moves only the name of the hidden directory.
         let is_rename = matches!(placement, Placement::Rename(_));
-        let name_bytes_max = if self.steps.has_restore_steps { RESTORED_BYTES_MAX } else { EXCHANGED_BYTES_MAX };
         let old_name_bytes: usize = old_names.iter().map(|name| name.as_bytes().len() + EXCHANGED_NAME_BYTES).sum();
         Headroom {
-            name_bytes: if is_rename { usize::MAX } else { name_bytes_max.saturating_sub(old_name_bytes) },
+            name_bytes: if is_rename { usize::MAX } else { RESTORED_BYTES_MAX.saturating_sub(old_name_bytes) },
             files: room_in(space.and_then(|space| space.files)),
             bytes: room_in(space.and_then(|space| space.bytes)),
         }
@@ -117,22 +106,4 @@ impl Staging {
 async fn make_hidden(steps: &StepSender, location: &Location) -> Result<Attributes, Failure> {
     let changes = AttributeChanges { mode: Some(HIDDEN_MODE), ..AttributeChanges::default() };
     steps.make(location.clone(), NewNode::Directory, changes, Bytes::new()).await
-}
-
-/// If the plan needs an exchange, check that all nodes know that command, before anything is uploaded.
-///
-/// The check sends an exchange that names `free_name` as the hidden directory. No entry has that name yet, so the
-/// command is refused in any case. The reason for the refusal tells whether the nodes know the command.
-async fn check_exchange(steps: &StepSender, plan: &Plan, free_name: &Name) -> Result<(), Error> {
-    let Plan { path, placement: Placement::Exchange { .. }, parent, .. } = plan else { return Ok(()) };
-    let trial = Command::ExchangeEntries { directory: parent.ino, name: free_name.clone(), inner: parent.ino };
-    let result = steps.submit(trial).await;
-    if result == Err(Refusal::Unsupported.into()) {
-        Err(Error::other(format!(
-            "cannot restore {path}: this directory exists, and some nodes run a release before 0.2.0 that cannot exchange \
-             directories; upgrade all nodes, or name a new directory"
-        )))
-    } else {
-        Ok(())
-    }
 }

@@ -146,13 +146,7 @@ impl Plan {
 
 /// The mode, the owner and the extended attributes of a directory in the cluster.
 pub(super) async fn read_attributes(client: &Client, found: &Attributes) -> Result<SavedAttributes, Failure> {
-    let xattrs = match client.ask(ask::details(found.ino)).await {
-        Ok(details) => details.xattrs,
-        // A node that lacks this query cannot exchange directories either. Continue, so that `Staging::create` finds
-        // that out, and fails the restore with advice to upgrade.
-        Err(Failure::Refused(Refusal::Unsupported)) => Vec::new(),
-        Err(failure) => return Err(failure),
-    };
+    let xattrs = client.ask(ask::details(found.ino)).await?.xattrs;
     let changes = AttributeChanges {
         mode: Some(found.mode),
         uid: Some(found.uid),

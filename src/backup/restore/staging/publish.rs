@@ -7,7 +7,7 @@
 //! * A restore with `--missing` *only adds* the names that an existing target lacks. That is always a merge.
 //!
 //! These commands are [`RestoreStep`]s. They identify the hidden directory by its parent `directory`, its `name` there,
-//! and its inode `inner`. If some nodes run a release without restore steps, ordinary commands rename or exchange.
+//! and its inode `inner`.
 
 use super::hidden::Staging;
 use super::plan::{Placement, TargetQuota, read_attributes};
@@ -47,9 +47,6 @@ impl Staging {
                 "too much is missing for one step; restore its subdirectories one by one, or all of it into a new \
                  directory, without --missing"
             }
-            Failure::Refused(Refusal::Unsupported) if self.only_adds() => {
-                "some nodes run a release before 0.6.0; upgrade them"
-            }
             Failure::Refused(Refusal::TOO_MUCH_WORK) => TOO_MANY_NAMES,
             // When names are only added, the quotas of the target and below it apply too, and not only those above it.
             Failure::Refused(Refusal::QuotaExceeded) if self.only_adds() => {
@@ -71,18 +68,7 @@ impl Staging {
             self.steps.submit(Command::SetQuota { ino: inner, quota }).await?;
         }
 
-        let command = if self.steps.has_restore_steps {
-            Command::Restore(RestoreStep::Rename { directory, name, inner, to: to.clone() })
-        } else {
-            Command::Rename {
-                from: Location { parent: directory, name },
-                to: Location { parent: directory, name: to.clone() },
-                mode: RenameMode::NoReplace,
-                moved: Some(inner),
-                replaced: None,
-            }
-        };
-        self.steps.submit(command).await
+        self.steps.submit(Command::Restore(RestoreStep::Rename { directory, name, inner, to: to.clone() })).await
     }
 
     /// Add the names that the existing target lacks. The target keeps its quota. If the merge is refused, no exchange
@@ -99,14 +85,13 @@ impl Staging {
             return self.exchange(new_quota).await;
         }
 
-        let why = match self.merge(new_quota).await {
-            Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) => "it is too large to compare in one step",
-            Err(Failure::Refused(Refusal::Unsupported)) => "some nodes run a release before 0.6.0",
-            merged => return merged,
-        };
+        let merged = self.merge(new_quota).await;
+        if merged != Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) {
+            return merged;
+        }
         (self.warn)(&format!(
-            "replacing all directories and files below {}, also unchanged ones, because {why}; afterwards, restart the \
-             containers and programs that use them",
+            "replacing all directories and files below {}, also unchanged ones, because it is too large to compare in one \
+             step; afterwards, restart the containers and programs that use them",
             self.plan.path
         ));
         self.exchange(new_quota).await
@@ -124,12 +109,7 @@ impl Staging {
         let inner = self.ino();
         let directory = self.plan.parent.ino;
         let name = self.hidden.name.clone();
-        let command = if self.steps.has_restore_steps {
-            Command::Restore(RestoreStep::Exchange { directory, name, inner, quota: new_quota })
-        } else {
-            Command::ExchangeEntries { directory, name, inner }
-        };
-        self.steps.submit(command).await
+        self.steps.submit(Command::Restore(RestoreStep::Exchange { directory, name, inner, quota: new_quota })).await
     }
 
     async fn merge(&self, new_quota: Option<Quota>) -> Result<(), Failure> {

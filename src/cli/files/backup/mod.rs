@@ -23,12 +23,11 @@ use crate::cli::args::{BackupArgs, GivenPath};
 use crate::cli::output::{self, Output};
 use crate::cli::resolve;
 use crate::client::{Client, TreePath};
-use crate::fs::Refusal;
 use crate::machine::console;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::mounted_path::MountedPath;
 use crate::machine::remote::Remote;
-use crate::proxy::{Failure, View};
+use crate::proxy::View;
 use disk::Disk;
 use job::Saved;
 use serde_json::{Value, json};
@@ -149,10 +148,6 @@ async fn open_view(tree: &Client, path: &TreePath) -> ExitResult<View> {
         Ok(Some(view)) => Ok(view),
         Ok(None) => Err(ExitError::failed(format!(
             "cannot back up {path}: the node serves too many backups; wait for one of them, or name another node with --node"
-        ))),
-        Err(Failure::Refused(Refusal::Unsupported)) => Err(ExitError::failed(format!(
-            "cannot back up {path}: the node runs a release without backups; upgrade it, or name an upgraded \
-             node with --node"
         ))),
         Err(failure) => Err(ExitError::call("back up", path, &failure)),
     }

@@ -140,7 +140,7 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
 async fn show_awaited_delegations(remote: &Remote, output: Output) -> ExitResult {
     // This output is only a hint, so `keelfs status` does not fail if the delegations cannot be fetched.
     let Ok(tree) = remote.tree().await else { return Ok(()) };
-    for delegation in tree.delegations().await.unwrap_or_default() {
+    for delegation in tree.ask(crate::proxy::ask::delegations()).await.unwrap_or_default() {
         if let Some(path) = delegation.awaited.as_deref().map(for_stdout) {
             let session = delegation.session.0;
             output.print_text(&format!(

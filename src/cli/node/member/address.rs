@@ -7,7 +7,7 @@
 use crate::cli::args::MoveArgs;
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::error::ExitResult;
 use crate::machine::node::changes::{change_members, find_member, no_member};
 use crate::machine::node::join::check_address;
 use crate::machine::remote::Remote;
@@ -31,7 +31,6 @@ pub(super) async fn move_member(
     let entry = roster.nodes.get(&node).ok_or_else(|| no_member(&roster, node))?;
     let has_new_address = |entry: &RosterEntry| entry.member.address.parse().as_ref() == Ok(&address);
     if !has_new_address(entry) {
-        check_release(&remote, node, entry).await?;
         // `check_address` listens on the port of the new address, and has the members connect to it. If the node
         // already runs at the new address, the port is taken, so that check is skipped.
         if !unchecked && responds_at(&remote, node, &address).await.is_none() {
@@ -53,19 +52,6 @@ pub(super) async fn move_member(
     output.show(&json!({ "id": node, "address": address }), || {
         format!("the others connect to node {node} at {address} from now on. If it does not run: start it there, and only there")
     })
-}
-
-/// Fails if the node runs a release that is too old to listen at a new address. Such a release does not answer a
-/// request for the node's clock either, which is how it is recognized. A node that does not respond at all passes.
-async fn check_release(remote: &Remote, node: NodeId, entry: &RosterEntry) -> ExitResult {
-    let Ok(node_address) = entry.member.address.parse() else { return Ok(()) };
-    let Some(address) = responds_at(remote, node, &node_address).await else { return Ok(()) };
-    match remote.clock_of(address, Instant::now() + RESPONSE_TIMEOUT).await {
-        Some(_) => Ok(()),
-        None => Err(ExitError::failed(format!(
-            "cannot move node {node}: it runs an earlier release, which would not listen at the new address; upgrade it first"
-        ))),
-    }
 }
 
 /// Looks up `node_address`, and returns the result if `node` runs and responds there.

@@ -10,7 +10,7 @@ use crate::fs::syntax::FORMAT_HOLD_ATTRIBUTE;
 use crate::fs::{Command, Ino, Refusal, XattrMode};
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::Remote;
-use crate::monitor::health::{self, NodeReport};
+use crate::monitor::health;
 use crate::net::Keys;
 use crate::proxy::Failure;
 use bytes::Bytes;
@@ -28,26 +28,11 @@ pub(super) async fn hold(args: RemoteArgs, output: Output) -> ExitResult {
     let reports = remote.reports(&remote.roster().await?).await;
     let unknown = || ExitError::failed("the hold is set, but no node has told its format: see `keelfs status`");
     let format = health::format(&reports).ok_or_else(unknown)?;
-    check_obeyed(&reports, format)?;
     output.show(&json!({ "format": format, "held": true }), || {
         // The format may have risen already, and then the hold has come too late for the release that the owner means.
         let releases = format!("nodes can return only to a release that knows format {format}: see docs/upgrades.md");
         format!("the format is held at {format}, until `keelfs member release-format`\n{releases}")
     })
-}
-
-/// Fails if a node could raise the format despite the hold: its release supports a newer format, but is too old to know
-/// about holds. Such a node reports no `format_held`.
-fn check_obeyed(reports: &[NodeReport], format: u32) -> ExitResult {
-    let may_raise = |report: &&NodeReport| report.format_held.is_none() && report.format_supported > Some(format);
-    let names: Vec<String> = reports.iter().filter(may_raise).map(NodeReport::label).collect();
-    if names.is_empty() {
-        return Ok(());
-    }
-    Err(ExitError::failed(format!(
-        "the hold is set, but the release on {} ignores it, and may raise the format above {format}: upgrade there first",
-        names.join(", ")
-    )))
 }
 
 /// `keelfs member release-format`
@@ -69,19 +54,4 @@ fn whole_cluster(args: &RemoteArgs) -> ExitResult<Remote> {
         return Err(ExitError::failed("a scoped certificate cannot hold or release the format: run this on a node"));
     }
     Ok(remote)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::monitor::health::tests::report;
-
-    #[test]
-    fn a_node_that_ignores_the_hold_matters_only_if_it_knows_a_newer_format() {
-        let node = |metrics| [report(2, "Follower", 3).with_metrics(metrics)];
-        check_obeyed(&node("keelfs_state_format_supported 16"), 16).unwrap();
-        check_obeyed(&node("keelfs_state_format_supported 17\nkeelfs_state_format_held 0"), 16).unwrap();
-        let error = check_obeyed(&node("keelfs_state_format_supported 17"), 16).unwrap_err();
-        assert!(error.message.contains("on node 2 ignores it"), "{error}");
-    }
 }

@@ -20,15 +20,7 @@ impl Call {
         let found = match whence {
             _ if offset >= size => None,
             libc::SEEK_DATA => self.next_data_block(ino, offset).await?.map(|block| block.max(offset)),
-            libc::SEEK_HOLE => match self.ask(ask::empty_block(ino, offset)).await {
-                // Nodes of earlier releases lack this query. So if the offset is in data, report the next hole at the
-                // end of the file, which `lseek` allows.
-                Err(Errno::EOPNOTSUPP) => {
-                    let is_in_data = self.next_data_block(ino, offset).await?.is_some_and(|block| block <= offset);
-                    Some(if is_in_data { size } else { offset })
-                }
-                found => found?,
-            },
+            libc::SEEK_HOLE => self.ask(ask::empty_block(ino, offset)).await?,
             _ => return Err(Errno::EINVAL),
         };
         i64::try_from(found.ok_or(Errno::ENXIO)?).map_err(|_| Errno::EOVERFLOW)

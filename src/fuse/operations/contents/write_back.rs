@@ -7,7 +7,7 @@
 //! [*overlay*](crate::files::overlay) queues each write-back behind the earlier writes that overlap it, and supplies
 //! the written bytes that the pages lack.
 //!
-//! Invariant: a write-back does not extend the file, except in a race on nodes of earlier releases.
+//! Invariant: a write-back does not extend the file.
 
 use super::position::Position;
 use crate::abi::errno::{CallKind, NOT_APPLIED, of_failure};
@@ -16,7 +16,7 @@ use crate::operations::call::Call;
 use crate::operations::fencing::PagesError;
 use bytes::Bytes;
 use fuser::Errno;
-use keelfs_fs::{Attributes, Command, Ino, Query, Refusal};
+use keelfs_fs::{Attributes, Command, Ino};
 use keelfs_proxy::{Failure, ask, upload_time};
 use std::time::{Duration, Instant};
 
@@ -77,18 +77,8 @@ impl Call {
         let deadline_without_data = Instant::now() + WRITE_BACK_TRY_TIME;
         let time_left = self.deadline.saturating_duration_since(deadline_without_data);
         let deadline = deadline_without_data + upload_time(pages.len()).min(time_left);
-        let submit = |command, body| Box::pin(self.submit_pages(ino, command, body, deadline));
-        match submit(Command::Overwrite { ino, offset, length: pages.len() as u32 }, pages.clone()).await {
-            // Nodes of earlier releases lack `Overwrite`.
-            Err(PagesError::Failed(Failure::Refused(Refusal::Unsupported))) => {}
-            written => return Ok(ask::typed(written?)?),
-        }
-
-        // Instead, ask for the size, and write only the bytes within it. A truncation can still come in between.
-        let Attributes { size, .. } = ask::typed(self.proxy().query(Query::Attributes { ino }, deadline).await?)?;
-        let bytes_within = size.saturating_sub(offset).min(pages.len() as u64);
-        let within = pages.slice(..bytes_within as usize);
-        let written = submit(Command::Write { ino, offset, length: within.len() as u32 }, within).await?;
+        let command = Command::Overwrite { ino, offset, length: pages.len() as u32 };
+        let written = Box::pin(self.submit_pages(ino, command, pages.clone(), deadline)).await?;
         Ok(ask::typed(written)?)
     }
 

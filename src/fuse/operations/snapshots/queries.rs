@@ -89,10 +89,6 @@ impl Call {
     /// The snapshots that contain this live directory, oldest first. A snapshot counts only if the directory was at or
     /// below the mount's root when the snapshot was taken.
     pub(super) async fn snapshots(&self, directory: Ino) -> Result<Vec<SnapshotEntry>, Errno> {
-        match self.query_proxy(ask::snapshots(directory, self.mounted.root.ino()).query).await {
-            // Nodes of earlier releases lack this query.
-            Err(Errno::EOPNOTSUPP) => Ok(Vec::new()),
-            answer => typed(answer?),
-        }
+        typed(self.query_proxy(ask::snapshots(directory, self.mounted.root.ino()).query).await?)
     }
 }

@@ -13,8 +13,8 @@ use crate::callers::replay::ReplayProgress;
 use crate::mounted::Mounted;
 use crate::replay::plan::Timing;
 use crate::replay::restores::Restores;
-use keelfs_fs::{Event, EventKind, Ino, LogIndex, Refusal};
-use keelfs_proxy::{Events, Failure};
+use keelfs_fs::{Event, EventKind, Ino, LogIndex};
+use keelfs_proxy::Events;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -117,7 +117,6 @@ impl Follower {
                 self.fetched_through = None;
                 self.needs_rescan = true;
             }
-            Err(Failure::Refused(Refusal::Unsupported)) => self.warn("all nodes run earlier releases; upgrade them"),
             // The next request asks for the same events again.
             Err(_) => {}
         }

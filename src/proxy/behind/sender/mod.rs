@@ -28,7 +28,7 @@ use crate::session::current::SessionState;
 use bytes::Bytes;
 use delivery::GATHER_TIME;
 use keelfs_base::timing::FLUSH_TRY_TIME;
-use keelfs_fs::{Cause, DelegationStatus, QueuedStep, Refusal, SessionId};
+use keelfs_fs::{DelegationStatus, QueuedStep};
 use keelfs_protocol::Failure;
 use request::{PendingFlush, flush_request};
 use std::sync::atomic::Ordering::SeqCst;
@@ -68,26 +68,9 @@ impl WriteBehindClient {
         matches!(self.shared.current.state(), SessionState::Closed)
     }
 
-    /// The session in which to ask for a new delegation. `None`: no session can be opened, or the cluster may not
-    /// support delegations.
+    /// The session in which to ask for a new delegation. `None`: no session can be opened.
     async fn session_for_grant(&self) -> Option<Arc<Session>> {
         let session = self.shared.current.session(Instant::now() + FLUSH_TRY_TIME).await.ok()?;
-
-        // Until all nodes are upgraded, the cluster refuses grants. But an entry cannot be taken back once it is in the
-        // queue. So before this proxy's first grant, an empty request tests whether the cluster supports delegations.
-        // `holder_session` is the last session that this function has returned, and so is 0 before the first grant.
-        let is_first_grant = self.shared.client.holder_session() == SessionId(0);
-        if is_first_grant {
-            let tested = self.ask_about_delegation(&session).await;
-            if let Err(failure) = tested {
-                if failure == Failure::Refused(Refusal::Unsupported) {
-                    self.warnings.warn("upgrade", "write-behind has no effect until all nodes run this release");
-                }
-                // Act as after a recall: for a while, commands ask for no grant, and are synchronous.
-                self.holder.lock().recall(Cause::Upgrade, Instant::now());
-                return None;
-            }
-        }
 
         // From now on, the client's reads name this session, so that they do not recall the client's own delegation.
         self.shared.client.holder_session.store(session.id.0, SeqCst);

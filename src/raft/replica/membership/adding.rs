@@ -7,15 +7,13 @@ use super::view::ASK_EVERY;
 use crate::members::changes::member_name;
 use crate::members::changes::{MemberError, MembershipView};
 use crate::replica::Replica;
-use keelfs_fs::{NodeCommand, Reply, WITNESSES_FORMAT};
+use keelfs_fs::{NodeCommand, Reply};
 use keelfs_net::{NodeAddress, NodeId};
 use keelfs_protocol::{Member, MemberChanged, NodeKind, TargetRole, TryError};
 use openraft::ChangeMembers;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long the nodes may take to agree on a format, after the last of them was upgraded or the cluster was founded.
-const FORMAT_TIME: Duration = Duration::from_secs(3);
 /// How long another change of the membership may take.
 const OTHER_CHANGE_TIME: Duration = Duration::from_secs(5);
 
@@ -31,7 +29,6 @@ impl Replica {
         becomes: TargetRole,
         kind: Option<NodeKind>,
     ) -> Result<MemberChanged, MemberError> {
-        let address = self.storable_address(address).await?;
         let name = member_name(&name)?;
         view.may_add(&address, becomes)?;
         let node = match kind.unwrap_or(view.default_kind(becomes)) {
@@ -69,11 +66,7 @@ impl Replica {
     /// Like [`Replica::allocate`] for a witness, a node that frees bodies once enough data nodes have them.
     async fn allocate_witness(&self, view: &MembershipView, becomes: TargetRole) -> Result<NodeId, MemberError> {
         view.may_add_witness(becomes)?;
-        if !self.reaches_format(WITNESSES_FORMAT).await {
-            return Err(MemberError::Refused(format!(
-                "a witness needs format {WITNESSES_FORMAT} of the state: first upgrade all nodes, and start them"
-            )));
-        }
+        self.prepare_format().await?;
         let node = self.allocate(NodeCommand::AllocateWitness).await?;
         // A witness needs no bodies up to the *horizon*, the index up to which enough data nodes have them. The horizon
         // stands still while there is no witness. So raise it now, or the first witness would begin to copy all data.
@@ -83,14 +76,5 @@ impl Replica {
         let raised = tokio::spawn(async move { replica.raise_horizon(&replica.view(replica.silence_max)).await });
         raised.await.unwrap_or(Err(TryError::Unknown))?;
         Ok(node)
-    }
-
-    /// Whether the state has at least this format, or gets it within [`FORMAT_TIME`]. The format says which features
-    /// the cluster may use. It rises only when all nodes are known to support it, and even a new cluster takes a moment
-    /// to find that out.
-    pub(super) async fn reaches_format(&self, format: u32) -> bool {
-        let mut applied = self.applied();
-        let raised = applied.wait_for(|_| self.state().format() >= format);
-        matches!(tokio::time::timeout(FORMAT_TIME, raised).await, Ok(Ok(_)))
     }
 }

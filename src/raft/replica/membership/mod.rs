@@ -58,8 +58,7 @@ impl Replica {
                 MemberChange::Remove { node } => self.remove(&view, node, BTreeSet::new()).await,
                 MemberChange::RemoveWith { node, others } => self.remove(&view, node, others).await,
                 MemberChange::Lead { node } => self.let_lead(&view, node).await,
-                MemberChange::Move { node, place } => {
-                    let address = self.storable_address(place).await?;
+                MemberChange::Move { node, place: address } => {
                     // `None` means that the member has this address already.
                     let Some(member) = view.may_move(node, &address)? else {
                         return Ok(MemberChanged::Nothing(node));

@@ -184,7 +184,7 @@ impl Replica {
 
     /// The *format* of the state decides which features the cluster may use. No session opens below the floor, and a
     /// new cluster gets the newest format first, so that even its first client can use all features.
-    async fn prepare_format(&self) -> Result<(), TryError> {
+    pub(super) async fn prepare_format(&self) -> Result<(), TryError> {
         if self.state().format() < FORMAT_FLOOR || self.state().is_unused() {
             // A background task tries again.
             let _ = self.raise_format_boxed().await;

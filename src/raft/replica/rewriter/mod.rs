@@ -21,7 +21,7 @@ use super::Replica;
 use crate::base::pauses::until_next;
 use futures_util::future::BoxFuture;
 use keelfs_base::telemetry::repeated::Repeated;
-use keelfs_fs::REWRITES_FORMAT;
+use keelfs_fs::FORMAT_FLOOR;
 use pace::Pace;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
@@ -76,7 +76,7 @@ impl Replica {
 
     /// Whether rewriting is on, this node leads, and the cluster's format has the command `Rewrite`.
     fn may_rewrite(&self, mode: Rewriting) -> bool {
-        mode != Rewriting::Off && self.leading().is_ok() && self.state().format() >= REWRITES_FORMAT
+        mode != Rewriting::Off && self.leading().is_ok() && self.state().format() >= FORMAT_FLOOR
     }
 
     /// How many bytes this node has rewritten since it started.

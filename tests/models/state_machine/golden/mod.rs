@@ -150,7 +150,7 @@ fn version(word: &str) -> LogIndex {
 }
 
 fn duration(word: &str) -> u64 {
-    words::parse_duration_ns(word.as_bytes()).unwrap_or_else(|_| panic!("not a duration: {word}"))
+    syntax::parse_duration_ns(word.as_bytes()).unwrap_or_else(|_| panic!("not a duration: {word}"))
 }
 
 struct Script {
@@ -256,7 +256,7 @@ impl Script {
             ["setfattr", path, name, value] => self.set_xattr(path, name, value, XattrMode::Any),
             ["setfattr", path, name, value, "create"] => self.set_xattr(path, name, value, XattrMode::Create),
             ["setfattr", path, name, value, "replace"] => self.set_xattr(path, name, value, XattrMode::Replace),
-            ["rmfattr", path, name] => self.command(|s| words::remove_attribute(s.find(path)?, name.as_bytes())),
+            ["rmfattr", path, name] => self.command(|s| syntax::remove_attribute(s.find(path)?, name.as_bytes())),
             ["getfattr", path, name] => {
                 self.ask(|s| Ok(Query::Xattr { ino: s.find(path)?, name: Bytes::copy_from_slice(name.as_bytes()) }))
             }
@@ -443,7 +443,7 @@ impl Script {
         let (mut expected, mut expiry) = (Expected::Anything, ExpiryChange::Clear);
         for option in options {
             match option.strip_prefix("ttl=") {
-                Some(ttl) => expiry = words::parse_ttl(ttl.as_bytes()).unwrap(),
+                Some(ttl) => expiry = syntax::parse_ttl(ttl.as_bytes()).unwrap(),
                 None => expected = Expected::Version(version(option)),
             }
         }
@@ -463,7 +463,7 @@ impl Script {
     }
 
     fn set_xattr(&mut self, path: &str, name: &str, value: &str, mode: XattrMode) -> String {
-        let command = self.find(path).and_then(|ino| words::set_attribute(ino, name.as_bytes(), &bytes(value), mode));
+        let command = self.find(path).and_then(|ino| syntax::set_attribute(ino, name.as_bytes(), &bytes(value), mode));
         answered(&command.and_then(|(command, body)| self.submit(command, body)))
     }
 
