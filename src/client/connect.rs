@@ -46,7 +46,7 @@ impl Client {
     }
 
     /// A client with a session that is named after this process and its purpose.
-    pub(crate) fn with_session(nodes: &proxy::Client, purpose: &str, timeout: Duration) -> Client {
+    pub(crate) fn with_session(nodes: &proxy::ClusterClient, purpose: &str, timeout: Duration) -> Client {
         let mut client = Client::new(nodes.proxy(&session_label(std::process::id(), purpose)), timeout);
         client.umask = own_umask();
         client
@@ -97,7 +97,7 @@ impl ConnectOptions {
         let nodes = look_up_until(names, deadline).await?;
 
         // The id of the cluster is not known yet. With the nil id, a client accepts nodes of any cluster.
-        let any_cluster = proxy::Client::with_keys(nodes.clone(), Uuid::nil(), keys.clone())?;
+        let any_cluster = proxy::ClusterClient::with_keys(nodes.clone(), Uuid::nil(), keys.clone())?;
         let one_cluster = match choose_cluster(&any_cluster, &nodes, keys.as_ref(), deadline).await? {
             Some(chosen) => {
                 if let Some(warning) = chosen.warning {
@@ -109,7 +109,7 @@ impl ConnectOptions {
             // Wait until the deadline for the first answer, and use that node's cluster.
             None => {
                 let cluster = any_cluster.status(deadline).await.map_err(|_| no_response(&nodes))?.cluster;
-                proxy::Client::with_keys(nodes, cluster, keys)?
+                proxy::ClusterClient::with_keys(nodes, cluster, keys)?
             }
         };
 

@@ -5,11 +5,11 @@
 //! addresses. So the client asks all nodes, and uses the cluster that has replaced the others. Unrelated clusters are
 //! an error.
 //!
-//! [`Client`] in this file is the proxy's client, which talks to the nodes, and not the library's client by path.
+//! [`ClusterClient`] in this file is the proxy's client, which talks to the nodes, and not the library's client by path.
 
 use super::error::{Error, ErrorKind, Result};
 use crate::net::{Keys, NetError, lineage};
-use crate::proxy::Client;
+use crate::proxy::ClusterClient;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Chosen {
     pub cluster: Uuid,
     /// A client that uses only that cluster.
-    pub client: Client,
+    pub client: ClusterClient,
     /// Set if nodes of a former cluster have answered too.
     pub warning: Option<String>,
 }
@@ -42,7 +42,7 @@ pub struct Chosen {
 /// Fails before the deadline if waiting does not help: if the nodes belong to unrelated clusters, if none is running,
 /// or if all running nodes refuse this client.
 pub async fn choose_cluster(
-    any: &Client,
+    any: &ClusterClient,
     nodes: &[SocketAddr],
     keys: Option<&Keys>,
     deadline: Instant,
@@ -53,7 +53,7 @@ pub async fn choose_cluster(
         if let Some((cluster, warning)) = probe.choose()? {
             // Nodes that have not answered stay usable, because they may belong to the chosen cluster.
             let usable = nodes.iter().copied().filter(|node| !probe.is_in_other_cluster(node, cluster)).collect();
-            let client = Client::with_keys(usable, cluster, keys.cloned())?;
+            let client = ClusterClient::with_keys(usable, cluster, keys.cloned())?;
             return Ok(Some(Chosen { cluster, client, warning }));
         }
         // No node has told its cluster. A refusal by one node is no error yet while another node is silent, because the
@@ -93,7 +93,7 @@ pub struct ClusterProbe {
 
 impl ClusterProbe {
     /// Ask all nodes at the same time. After the first answer, the others get only [a short time](OTHERS_TIME).
-    pub async fn of(client: &Client, nodes: &[SocketAddr], deadline: Instant) -> ClusterProbe {
+    pub async fn of(client: &ClusterClient, nodes: &[SocketAddr], deadline: Instant) -> ClusterProbe {
         let begun = Instant::now();
         // Also fetch the certificates that each node knows as revoked, so that the client refuses them from now on.
         let ask = |node| async move {

@@ -3,7 +3,7 @@
 //!
 //! For example, a client sends the two lines `write greeting 5` and `hello`, and gets `OK 42`, where 42 is the new
 //! version of the file. The gateway runs in a node, and turns each request into calls of the [library](crate::client).
-//! Here a *client* is a program that has connected to the gateway. The type [`Client`] is something else: the library's
+//! Here a *client* is a program that has connected to the gateway. The type [`ClusterClient`] is something else: the library's
 //! handle to the cluster, which all connections share.
 //!
 //! | file | what it holds |
@@ -44,7 +44,7 @@ mod operations;
 mod parser;
 mod responses;
 
-use crate::client::Client;
+use crate::client::ClusterClient;
 use crate::limits::{CS733_CONNECTIONS_MAX, CS733_OPERATION_SECONDS_MAX, within_open_files};
 use crate::net::Port;
 use crate::proxy::Proxy;
@@ -89,7 +89,7 @@ pub async fn serve(proxy: Proxy, port: Port, stop: CancellationToken) {
 async fn serve_at_most(connections: usize, proxy: Proxy, port: Port, stop: CancellationToken) {
     let Port { listener, users } = port;
     let common = Common {
-        client: Client::new(proxy, Duration::from_secs(CS733_OPERATION_SECONDS_MAX)),
+        client: ClusterClient::new(proxy, Duration::from_secs(CS733_OPERATION_SECONDS_MAX)),
         budget: Default::default(),
         users,
     };
@@ -132,7 +132,7 @@ async fn refuse(mut socket: TcpStream) {
 mod tests {
     use super::*;
     use crate::net::Users;
-    use crate::proxy::Client;
+    use crate::proxy::ClusterClient;
     use std::net::SocketAddr;
     use tokio::io::{AsyncBufReadExt, BufReader};
     use tokio::net::{TcpListener, TcpSocket};
@@ -151,7 +151,7 @@ mod tests {
         let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
         let reserved = TcpSocket::new_v4().unwrap();
         reserved.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-        let unreachable = Client::new(vec![reserved.local_addr().unwrap()], uuid::Uuid::nil()).unwrap();
+        let unreachable = ClusterClient::new(vec![reserved.local_addr().unwrap()], uuid::Uuid::nil()).unwrap();
         let port = Port { listener, users: Users::Own };
         let served = tokio::spawn(serve_at_most(3, unreachable.proxy("test"), port, stop.clone()));
         let connect = async || BufReader::new(TcpStream::connect(address).await.unwrap());

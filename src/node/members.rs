@@ -16,7 +16,7 @@ use super::reserve::has_reserve;
 use super::{superseded, witness};
 use crate::fs::{Command, LogIndex, NodeCommand, NodeHolds, Request};
 use crate::net::{Identity, NodeAddress, NodeId, Rejection};
-use crate::proxy::{Client as ClusterClient, NodeStatus};
+use crate::proxy::{ClusterClient, NodeStatus};
 use crate::raft::pauses::until_next;
 use crate::raft::{MemberError, Replica, TryError, compute};
 use crate::server::Server;

@@ -57,7 +57,7 @@ use crate::log::{DirectoryLock, Log};
 use crate::monitor::metrics::{self, NodeMetrics};
 use crate::monitor::{self, page};
 use crate::net::{Identity, Keys, Port, Role, Start};
-use crate::proxy::{Client as ClusterClient, NodeStatus, Proxy};
+use crate::proxy::{ClusterClient, NodeStatus, Proxy};
 use crate::raft::{self, Replica, Rewriting};
 use crate::server::Server;
 use crashes::Crashes;

@@ -9,7 +9,7 @@
 
 use super::identity::DataDirectory;
 use crate::net::{Identity, Keys, NodeAddress, Port, Users};
-use crate::proxy::Client as ClusterClient;
+use crate::proxy::ClusterClient;
 use crate::raft::Replica;
 use crate::raft::pauses::until_next;
 use crate::server::Dispatch;

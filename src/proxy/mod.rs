@@ -42,7 +42,7 @@ pub use behind::{Programs, WriteBehind, WriteBehindStatus};
 pub use client::cache::{CacheGuard, Delay, OnDrop, Validity};
 pub use client::caller::Caller;
 pub use client::view::View;
-pub use client::{Client, NoAddress};
+pub use client::{ClusterClient, NoAddress};
 pub use keelfs_base::uptime::since_boot;
 pub use keelfs_protocol::links::upload_time;
 pub use keelfs_protocol::{Capacity, Events, Failure, Freshness, Gap, Head, NodeStatus};
@@ -68,7 +68,7 @@ pub struct Proxy {
     lock_waits: LockWaits,
 }
 
-impl Client {
+impl ClusterClient {
     /// A proxy with a session of its own. `label` describes the session to people. Must be called within a tokio
     /// runtime.
     pub fn proxy(&self, label: &str) -> Proxy {
@@ -78,7 +78,7 @@ impl Client {
 }
 
 impl Proxy {
-    fn new(client: &Client, label: &str) -> Proxy {
+    fn new(client: &ClusterClient, label: &str) -> Proxy {
         let shared = Arc::new(ProxyParts::new(client.for_session(), label));
         tokio::spawn(session::keepalive::run(Arc::downgrade(&shared)));
         Proxy { shared, behind: Arc::default(), lock_waits: LockWaits::default() }
@@ -107,7 +107,7 @@ impl Proxy {
     }
 
     /// The client through which this proxy reaches the nodes.
-    pub fn nodes(&self) -> &Client {
+    pub fn nodes(&self) -> &ClusterClient {
         &self.shared.client
     }
 
@@ -125,7 +125,7 @@ impl Proxy {
     }
 
     /// Set the function that lists the files which programs have open. It is called when a node collects the open files
-    /// of its mounts for [`Client::open_files_at`]. Only the first function that is set counts.
+    /// of its mounts for [`ClusterClient::open_files_at`]. Only the first function that is set counts.
     pub fn list_open_files_with(&self, list: Box<dyn Fn() -> Vec<Ino> + Send + Sync>) {
         let _ = self.shared.open_files.set(list);
     }

@@ -2,7 +2,7 @@
 
 use crate::disk::{Disk, Kind};
 use crate::host::{self, Network, address, until};
-use keelfs::proxy::{Client, NodeStatus};
+use keelfs::proxy::{ClusterClient, NodeStatus};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fs::{self, OpenOptions};
@@ -296,8 +296,8 @@ impl Cluster {
         self.client_of(id)?.status_of(socket_address(id), deadline).await.ok()
     }
 
-    pub fn client_of(&self, place: u64) -> Option<Client> {
-        Client::new(vec![socket_address(place)], self.id).ok()
+    pub fn client_of(&self, place: u64) -> Option<ClusterClient> {
+        ClusterClient::new(vec![socket_address(place)], self.id).ok()
     }
 
     /// The id of the node at this place. The ids of replaced nodes differ from their places.

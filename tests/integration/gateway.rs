@@ -127,7 +127,7 @@ fn a_client_that_has_finished_sending_gets_its_responses() {
 fn a_cs733_port_and_a_port_without_a_listener_give_different_errors() {
     let node = TestNode::start();
     let status_error = |address| {
-        let client = keelfs::proxy::Client::new(vec![address], uuid::Uuid::nil()).expect("a client");
+        let client = keelfs::proxy::ClusterClient::new(vec![address], uuid::Uuid::nil()).expect("a client");
         let status = client.status_of(address, Instant::now() + Duration::from_secs(30));
         node.runtime.block_on(status).expect_err("no node listens there")
     };

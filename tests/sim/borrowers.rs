@@ -12,7 +12,7 @@ use crate::os::{self, Rng};
 use crate::temporaries::Temporaries;
 use bytes::Bytes;
 use keelfs::fs::{Attributes, Command, Credentials, Ino, Name, NewNode, Query, Refusal, Reply};
-use keelfs::proxy::{Caller, Client, Failure, Programs, Proxy, WriteBehind, ask};
+use keelfs::proxy::{Caller, ClusterClient, Failure, Programs, Proxy, WriteBehind, ask};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -75,7 +75,7 @@ pub struct Sleeper {
 }
 
 impl Sleeper {
-    pub fn new(machine: Machine, network: &Network, client: &Client, history: History, mut rng: Rng) -> Sleeper {
+    pub fn new(machine: Machine, network: &Network, client: &ClusterClient, history: History, mut rng: Rng) -> Sleeper {
         let (pause_ms, is_behind) = (Some(*rng.pick(&[5_000, 10_000, 12_000, 16_000])), Arc::<AtomicBool>::default());
         let program = Program { history, rng, is_behind: is_behind.clone() };
         machine.within(network, 0, || _ = tokio::spawn(program.write(client.proxy("sleeper"))));

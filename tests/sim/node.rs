@@ -13,7 +13,7 @@ use keelfs::log::simulated::{Fired, SimulatedDisk, Survival};
 use keelfs::log::{Log, Options, StorageError, Threading};
 use keelfs::net::{self, Identity, NodeId, Rejection, Server};
 use keelfs::node::{Dispatch, expiry, members, snapshots};
-use keelfs::proxy::{Client, NodeStatus};
+use keelfs::proxy::{ClusterClient, NodeStatus};
 use keelfs::raft::{Replica, ReplicaFailure, Rewriting, Timing, Tuning};
 use keelfs::server;
 use parking_lot::Mutex;
@@ -518,12 +518,12 @@ impl Start {
         // Some programs use the node of their process, as the cs733 protocol does, and the others a connection, as
         // mounts do.
         let proxy = match self.host % 2 {
-            0 => Client::within(server).proxy(&format!("node {node}")),
+            0 => ClusterClient::within(server).proxy(&format!("node {node}")),
             _ => {
                 let others =
                     known_addresses(self.seed).into_iter().filter(|address| *address != network::address(self.host));
                 let addresses = [network::address(self.host)].into_iter().chain(others).collect();
-                let client = Client::new(addresses, cluster_id()).unwrap_or_else(|e| panic!("{e}"));
+                let client = ClusterClient::new(addresses, cluster_id()).unwrap_or_else(|e| panic!("{e}"));
                 let proxy = client.proxy(&format!("mount on node {node}"));
                 proxy.register_mount(Default::default());
                 proxy.enable_cache(MEMORY_BYTES, Box::new(|_| ()));

@@ -7,7 +7,7 @@
 use crate::network;
 use crate::node::{FIRST_NEWCOMER, NEWCOMERS_MAX};
 use keelfs::net::NodeId;
-use keelfs::proxy::Client;
+use keelfs::proxy::ClusterClient;
 use keelfs::raft::{MemberChange, MemberChanged, NodeKind, Roster, TargetRole};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -135,7 +135,7 @@ impl Orders {
 }
 
 /// Execute orders until the run ends.
-pub async fn run(client: Client, orders: Orders) {
+pub async fn run(client: ClusterClient, orders: Orders) {
     let operator = Operator { client, orders };
     operator.add_first_witnesses().await;
     loop {
@@ -152,7 +152,7 @@ pub async fn run(client: Client, orders: Orders) {
 }
 
 struct Operator {
-    client: Client,
+    client: ClusterClient,
     orders: Orders,
 }
 

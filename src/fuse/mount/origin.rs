@@ -4,7 +4,7 @@
 //! kernel's table of mounts has neither. So the subcommand asks the mount, through an extended attribute.
 
 use keelfs_fs::Name;
-use keelfs_proxy::Client;
+use keelfs_proxy::ClusterClient;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -30,7 +30,7 @@ impl Origin {
 
     /// `root` is the path of the mount's root as the client sees it: from the directory of its certificate, if that is
     /// scoped.
-    pub(crate) fn new(client: &Client, root: &[Name], device: Option<(u32, u32)>) -> Origin {
+    pub(crate) fn new(client: &ClusterClient, root: &[Name], device: Option<(u32, u32)>) -> Origin {
         let mut directory = client.scope();
         for name in root {
             directory.push(b'/');

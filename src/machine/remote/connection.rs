@@ -13,7 +13,7 @@ use crate::machine::console::warn;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::settings::local::Local;
 use crate::net::Keys;
-use crate::proxy::Client as ClusterClient;
+use crate::proxy::ClusterClient;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::OnceLock;

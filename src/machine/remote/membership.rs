@@ -7,7 +7,7 @@
 use super::connection::{LEADER_TIMEOUT, Remote};
 use crate::machine::error::ExitResult;
 use crate::net::{NodeAddress, NodeId};
-use crate::proxy::{Client as ClusterClient, Failure};
+use crate::proxy::{ClusterClient, Failure};
 use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

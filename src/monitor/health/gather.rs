@@ -12,7 +12,7 @@ use super::series::{of_member, value};
 use super::witnesses::{WitnessReport, is_witness};
 use crate::monitor::names;
 use crate::net::{NetError, NodeId};
-use crate::proxy::{Client as ClusterClient, NodeStatus};
+use crate::proxy::{ClusterClient, NodeStatus};
 use crate::raft::Roster;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;

@@ -16,7 +16,7 @@ use super::work::{Rates, Work};
 use crate::fs::Activity;
 use crate::monitor::names;
 use crate::net::NodeId;
-use crate::proxy::Client as ClusterClient;
+use crate::proxy::ClusterClient;
 use crate::raft::Roster;
 use crate::text::printable;
 use serde::Serialize;

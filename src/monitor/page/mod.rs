@@ -18,7 +18,7 @@ mod files;
 mod json;
 
 use super::health::{Overview, Watch};
-use crate::proxy::{Client as ClusterClient, Proxy};
+use crate::proxy::{ClusterClient, Proxy};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};

@@ -5,7 +5,7 @@
 //! asked. So the functions that take a node's `SocketAddr` ask only that node, once.
 
 use super::requests::without_unknown;
-use super::{Client, Retry, Route, SendTo};
+use super::{ClusterClient, Retry, Route, SendTo};
 use crate::ask::{Within, typed};
 use bytes::Bytes;
 use keelfs_fs::{self as fs, Answer, LogIndex, Query};
@@ -15,7 +15,7 @@ use keelfs_protocol::*;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-impl Client {
+impl ClusterClient {
     /// The status of the node in use.
     pub async fn status(&self, deadline: Instant) -> Result<NodeStatus, Failure> {
         Ok(*self.ask(|_| GetStatus {}, deadline).await?)
@@ -83,7 +83,7 @@ impl Client {
         self.ask_member(node, address, GetActivity {}, deadline).await
     }
 
-    /// As [`Client::activity_of`], from the node in use. Nodes of earlier releases refuse this as `Unsupported`.
+    /// As [`ClusterClient::activity_of`], from the node in use. Nodes of earlier releases refuse this as `Unsupported`.
     pub async fn activity(&self, deadline: Instant) -> Result<fs::Activity, Failure> {
         self.ask(|_| GetActivity {}, deadline).await
     }

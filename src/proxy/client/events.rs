@@ -7,7 +7,7 @@
 //! * `Gap::Gone`: the node keeps only the latest events, and has dropped the wanted ones. Another node may still have
 //!   them, so the client asks all nodes before it passes this gap on to its caller.
 
-use super::{Client, Route};
+use super::{ClusterClient, Route};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 /// that has no events responds after half of this time.
 const POLL_TIME: Duration = Duration::from_secs(3);
 
-impl Client {
+impl ClusterClient {
     /// The events at or below a path that follow the entry `after`, without those of the session `except`. If nothing
     /// happens for a while, the list is empty. If `after` is `None`, this only returns the index of the newest entry.
     ///

@@ -14,7 +14,7 @@
 //! tunnel. A client whose certificate is scoped to a directory never looks for a substitute.
 
 use super::parts::Substitute;
-use super::{Client, Route};
+use super::{ClusterClient, Route};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
@@ -38,7 +38,7 @@ const TEST_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a detour lasts.
 const DETOUR_TIME: Duration = Duration::from_secs(10);
 
-impl Client {
+impl ClusterClient {
     /// Resolves when a read should no longer wait for `target`, because a test has found another node as the
     /// substitute.
     pub(super) async fn falls_behind(&self, target: &Route) {

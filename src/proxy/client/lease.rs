@@ -13,7 +13,7 @@
 //! reply arrives. But a command that gets no reply may still be executed at any time, and nothing would tell the cache.
 //! So a missing reply ends the lease too.
 
-use super::Client;
+use super::ClusterClient;
 use super::cache::{Cache, LeaseStatus, RenewalKind};
 use super::idleness::Idleness;
 use keelfs_protocol::{NameSession, TryError};
@@ -54,7 +54,7 @@ impl LeaseEnd {
 
 /// Get a lease whenever `lease_wanted` is notified, and hold it. Ends if the cache was dropped, or if the client's node
 /// is in this process, and so has no address at which to ask for a lease.
-pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: Arc<Notify>) {
+pub(crate) async fn maintain(client: ClusterClient, cache: Weak<Cache>, lease_wanted: Arc<Notify>) {
     let mut idleness = Idleness::new(Instant::now());
     loop {
         lease_wanted.notified().await;
@@ -76,7 +76,7 @@ pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, lease_wanted: A
 
 /// Get the lease with this number, and renew it as long as it is used.
 async fn renew_while_needed(
-    client: &Client,
+    client: &ClusterClient,
     cache: &Cache,
     node: SocketAddr,
     number: u64,
@@ -126,6 +126,6 @@ async fn renew_while_needed(
 /// Tell the node that it need not send invalidations for the commands of this session, from the sequence number
 /// `request.first` on: the cache drops by itself what those commands touch. That only saves time, and nodes of earlier
 /// releases refuse the request. So nobody waits for the response.
-fn name_session(client: Client, node: SocketAddr, request: NameSession) {
+fn name_session(client: ClusterClient, node: SocketAddr, request: NameSession) {
     tokio::spawn(async move { client.ask_at(node, |_| request, Instant::now() + NAMING_TIME).await });
 }

@@ -9,7 +9,7 @@
 //! or cut keeps its requests in flight.
 
 use super::parts::ClientParts;
-use super::{Client, Route};
+use super::{ClusterClient, Route};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -37,7 +37,7 @@ async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
         let _ = timeout(ROSTER_INTERVAL, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
         // `holder_session` matters only for reads of files, and this task reads none.
-        let client = Client { inner, holder_session: Arc::default() };
+        let client = ClusterClient { inner, holder_session: Arc::default() };
         // Ask the node in use for the members. The probing runs only while that request has no response: it never ends
         // by itself, and is cancelled when the request ends.
         tokio::select! {
@@ -51,7 +51,7 @@ async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
     }
 }
 
-impl Client {
+impl ClusterClient {
     /// Start the task [`watch`]. A client in the process of a node needs none.
     pub(crate) fn follow_members(&self) {
         if self.inner.local_node.is_none() {

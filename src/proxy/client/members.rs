@@ -3,7 +3,7 @@
 //! A client starts with a few addresses, but nodes are replaced while a mount runs. So the client regularly asks a node
 //! for the [`Roster`], the list of members, and adds their addresses to its [list of nodes](super::nodes).
 
-use super::{Client, Route, SendTo};
+use super::{ClusterClient, Route, SendTo};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use keelfs_net::keys::LedgerPart;
@@ -18,7 +18,7 @@ use tokio::time::timeout_at;
 /// How long the client waits for the rosters of all nodes, after the node in use has sent an empty roster.
 const ROSTER_TIME: Duration = Duration::from_secs(1);
 
-impl Client {
+impl ClusterClient {
     /// Use the addresses of all members from now on, and refuse the revoked certificates. The client keeps its list of
     /// nodes if no node answers, or if the answer yields no address at all.
     pub async fn learn_members(&self, deadline: Instant) {

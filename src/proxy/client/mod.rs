@@ -1,13 +1,13 @@
 //! How a request reaches a node, and how it is repeated until it has a response.
 //!
-//! A [`Client`] knows the addresses of the nodes, and sends each request to one node at a time, over TCP. (A client in
+//! A [`ClusterClient`] knows the addresses of the nodes, and sends each request to one node at a time, over TCP. (A client in
 //! the process of a node calls that node through memory instead.) Any node accepts a command, and forwards it to the
-//! leader. A *try* sends a request once ([`Client::try_at`]). A *call* repeats tries until its deadline
-//! ([`Client::call`]).
+//! leader. A *try* sends a request once ([`ClusterClient::try_at`]). A *call* repeats tries until its deadline
+//! ([`ClusterClient::call`]).
 //!
 //! For example, a mount submits a write with the session 7 and the sequence number 12:
 //!
-//! 1. [`Client::submit`] wraps the command in the request `Submit`, and the first try sends it to node 1.
+//! 1. [`ClusterClient::submit`] wraps the command in the request `Submit`, and the first try sends it to node 1.
 //! 2. Node 1 forwards the command, and then dies. The connection breaks, so the write may or may not have been
 //!    executed. From now on the call is *uncertain*.
 //! 3. Further tries fail to connect to node 1. So the client leaves that node, and sends the same request to node 2.
@@ -28,7 +28,7 @@
 //! * A slow link makes no try fail. A read waits while responses arrive, and a command gets time for its body, and is
 //!   sent only when the [`pace`] has room for it.
 //!
-//! This file has the loop of tries. [`parts`] defines the [`Client`], and [`requests`] has a method for each kind of
+//! This file has the loop of tries. [`parts`] defines the [`ClusterClient`], and [`requests`] has a method for each kind of
 //! request. [`nodes`] chooses the node. [`members`] learns the addresses of new nodes, so that a mount survives the
 //! nodes that it was started with. The [`cache`] and the modules around it avoid requests while the client has a
 //! [`lease`].
@@ -52,7 +52,7 @@ mod reading;
 mod requests;
 pub mod view;
 
-pub use parts::{Client, NoAddress};
+pub use parts::{ClusterClient, NoAddress};
 
 use bytes::Bytes;
 use keelfs_base::timing::{RECALL_TIME_MIN, TRY_TIME};
@@ -144,7 +144,7 @@ struct CallProgress {
     redirect: Option<Route>,
 }
 
-impl Client {
+impl ClusterClient {
     /// Send a request until a node answers it, or the time is up.
     ///
     /// `build_request` builds the request for each try, from the milliseconds that the node may take.
@@ -159,7 +159,7 @@ impl Client {
         self.call_paced(send_to, retry, build_request, body, None, deadline).await
     }
 
-    /// As [`Client::call`], for a request that may have a `place` among those in flight.
+    /// As [`ClusterClient::call`], for a request that may have a `place` among those in flight.
     async fn call_paced<C: Call>(
         &self,
         send_to: SendTo<'_>,
@@ -324,7 +324,7 @@ impl Client {
     /// each try with it could be late again. So the leader keeps the body, and these tries send only the command.
     ///
     /// If the leader no longer has the body, or the tries stay late, this returns `NotLeader`. That error makes
-    /// [`Client::call`] try again, with the body.
+    /// [`ClusterClient::call`] try again, with the body.
     async fn try_without_body<C: Call>(
         &self,
         target: &Route,
@@ -385,7 +385,7 @@ impl Client {
         self.send_once::<C>(target, self.as_holder(request), body, deadline).await
     }
 
-    /// As [`Client::try_at`], for a request that was made from a `C` by [`Client::as_holder`].
+    /// As [`ClusterClient::try_at`], for a request that was made from a `C` by [`ClusterClient::as_holder`].
     async fn send_once<C: Call>(
         &self,
         target: &Route,

@@ -1,4 +1,4 @@
-//! The [`Client`]: how it is made, and what it knows about itself and the nodes.
+//! The [`ClusterClient`]: how it is made, and what it knows about itself and the nodes.
 //!
 //! A client sends its requests to one node at a time, the *node in use*, and moves to another node if that one fails,
 //! falls silent or lags. A *call* is one request with all its tries. The [parent module](super) explains calls. A
@@ -19,7 +19,7 @@ use tokio::sync::{Notify, watch};
 
 /// A client of one cluster. Cloning shares the connections.
 #[derive(Clone)]
-pub struct Client {
+pub struct ClusterClient {
     pub(super) inner: Arc<ClientParts>,
     /// The session in which this client has last asked for a delegation; 0 if it has never asked. With write-behind,
     /// the cluster delegates inodes to a session, their *holder*, and a read of such an inode normally ends the
@@ -27,7 +27,7 @@ pub struct Client {
     pub(crate) holder_session: Arc<AtomicU64>,
 }
 
-/// What the clones of a [`Client`] share. [`Client::for_session`] shares this too, but not `holder_session`.
+/// What the clones of a [`ClusterClient`] share. [`ClusterClient::for_session`] shares this too, but not `holder_session`.
 pub(super) struct ClientParts {
     /// The node of this process. `None`: the client uses `nodes`.
     pub(super) local_node: Option<Arc<dyn LocalNode>>,
@@ -59,29 +59,33 @@ pub(super) struct Substitute {
 #[error("no address of a node was given: name at least one, as HOST:PORT")]
 pub struct NoAddress;
 
-impl Client {
+impl ClusterClient {
     /// A client of nodes without certificates. It does not connect yet. `cluster` is the id that the nodes must have;
     /// nil: any.
-    pub fn new(addresses: Vec<SocketAddr>, cluster: uuid::Uuid) -> Result<Client, NoAddress> {
-        Client::with_keys(addresses, cluster, None)
+    pub fn new(addresses: Vec<SocketAddr>, cluster: uuid::Uuid) -> Result<ClusterClient, NoAddress> {
+        ClusterClient::with_keys(addresses, cluster, None)
     }
 
-    /// As [`Client::new`], with an optional certificate. If there is one, the nodes must have certificates of the same
+    /// As [`ClusterClient::new`], with an optional certificate. If there is one, the nodes must have certificates of the same
     /// cluster.
-    pub fn with_keys(addresses: Vec<SocketAddr>, cluster: uuid::Uuid, keys: Option<Keys>) -> Result<Client, NoAddress> {
+    pub fn with_keys(
+        addresses: Vec<SocketAddr>,
+        cluster: uuid::Uuid,
+        keys: Option<Keys>,
+    ) -> Result<ClusterClient, NoAddress> {
         if addresses.is_empty() {
             return Err(NoAddress);
         }
         // Only a node has an id, and a `start` that describes its data directory.
-        Ok(Client::from_parts(Identity { cluster, node: None, start: Start::default(), keys }, addresses, None))
+        Ok(ClusterClient::from_parts(Identity { cluster, node: None, start: Start::default(), keys }, addresses, None))
     }
 
     /// A client of the node in this process.
-    pub fn within(server: impl LocalNode) -> Client {
-        Client::from_parts(server.identity().clone(), Vec::new(), Some(Arc::new(server)))
+    pub fn within(server: impl LocalNode) -> ClusterClient {
+        ClusterClient::from_parts(server.identity().clone(), Vec::new(), Some(Arc::new(server)))
     }
 
-    fn from_parts(own: Identity, addresses: Vec<SocketAddr>, local_node: Option<Arc<dyn LocalNode>>) -> Client {
+    fn from_parts(own: Identity, addresses: Vec<SocketAddr>, local_node: Option<Arc<dyn LocalNode>>) -> ClusterClient {
         let inner = ClientParts {
             local_node,
             nodes: Mutex::new(Nodes::new(addresses)),
@@ -92,12 +96,12 @@ impl Client {
             is_testing_lag: AtomicBool::default(),
             substitute: watch::Sender::default(),
         };
-        Client { inner: Arc::new(inner), holder_session: Arc::default() }
+        ClusterClient { inner: Arc::new(inner), holder_session: Arc::default() }
     }
 
     /// A client with the same connections, for another session.
-    pub(crate) fn for_session(&self) -> Client {
-        Client { inner: self.inner.clone(), holder_session: Arc::default() }
+    pub(crate) fn for_session(&self) -> ClusterClient {
+        ClusterClient { inner: self.inner.clone(), holder_session: Arc::default() }
     }
 
     /// The id that the nodes must have; nil: any.

@@ -14,7 +14,7 @@
 //!
 //! Each read also returns a [`Head`]: the version and the size of the file.
 
-use super::Client;
+use super::ClusterClient;
 use super::cache::Cache;
 use super::contents::{Baseline, Needs};
 use bytes::Bytes;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::time::timeout_at;
 
-impl Client {
+impl ClusterClient {
     /// Read a range under the lease. `None`: there is no lease, or its node has not sent the whole range, for example
     /// because the file changes too often. The caller must then read without the lease.
     pub(crate) async fn read_with_lease(
@@ -68,7 +68,7 @@ impl Client {
     }
 
     /// Read a range at the node of the lease, perhaps with the bytes around it, and cache what the node allows. `None`:
-    /// as for [`Client::read_with_lease`].
+    /// as for [`ClusterClient::read_with_lease`].
     async fn fetch(
         &self,
         cache: &Cache,
@@ -96,7 +96,7 @@ impl Client {
         (part.len() == range.bytes_in(head)).then_some(Ok((head, part)))
     }
 
-    /// Fetch bytes of a file while a write of this client to other bytes is in flight. [`Client::fetch`] would wait
+    /// Fetch bytes of a file while a write of this client to other bytes is in flight. [`ClusterClient::fetch`] would wait
     /// until that write is durable.
     ///
     /// The [`Baseline`] is an earlier fetch from the file, since which no change has touched the wanted bytes. So these

@@ -1,4 +1,4 @@
-//! A method of [`Client`] for each request that the proxy sends to the nodes.
+//! A method of [`ClusterClient`] for each request that the proxy sends to the nodes.
 //!
 //! A *try* sends a request once, to one node. Most methods make a [*call*](super), which repeats tries until its
 //! deadline. Each method chooses how ([`Retry`]).
@@ -10,7 +10,7 @@
 //! builds the request from that number.
 
 use super::pace::Place;
-use super::parts::Client;
+use super::parts::ClusterClient;
 use super::{Answered, Retry, Route, STALL_TIME, SendTo};
 use bytes::Bytes;
 use keelfs_base::codec;
@@ -21,7 +21,7 @@ use keelfs_protocol::*;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-impl Client {
+impl ClusterClient {
     /// Have a command executed. The request already has its session and its sequence number.
     pub(crate) async fn submit(
         &self,
@@ -32,7 +32,7 @@ impl Client {
         self.submit_paced(request, body, None, deadline).await
     }
 
-    /// As [`Client::submit`], for a command that may have a place among those in flight.
+    /// As [`ClusterClient::submit`], for a command that may have a place among those in flight.
     pub(crate) async fn submit_paced(
         &self,
         request: &fs::Request,
@@ -102,7 +102,7 @@ impl Client {
         Ok(self.ask_of(SendTo::AnyNode, request, deadline).await?.response)
     }
 
-    /// As [`Client::ask`], with a choice of the node. Also returns the body of the response, and the node that has
+    /// As [`ClusterClient::ask`], with a choice of the node. Also returns the body of the response, and the node that has
     /// responded.
     pub(crate) async fn ask_of<C: Call>(
         &self,
@@ -113,7 +113,7 @@ impl Client {
         without_unknown(self.call(send_to, Retry::Normal, request, &Bytes::new(), deadline).await)
     }
 
-    /// As [`Client::ask_of`], for a read of the tree. Any node can answer such a read, so the call moves to another
+    /// As [`ClusterClient::ask_of`], for a read of the tree. Any node can answer such a read, so the call moves to another
     /// node if the one in use lags.
     pub(crate) async fn ask_tree<C: Call>(
         &self,

@@ -7,8 +7,8 @@ use keelfs_protocol::scripted::{Act, Scripted, nobody};
 const LONG: Duration = Duration::from_secs(30);
 const SHORT: Duration = Duration::from_millis(300);
 
-fn client(addresses: &[SocketAddr]) -> Client {
-    Client::new(addresses.to_vec(), uuid::Uuid::nil()).unwrap()
+fn client(addresses: &[SocketAddr]) -> ClusterClient {
+    ClusterClient::new(addresses.to_vec(), uuid::Uuid::nil()).unwrap()
 }
 
 fn request() -> fs::Request {
@@ -17,7 +17,7 @@ fn request() -> fs::Request {
     fs::Request { session, sequence, first_outstanding, ..fs::Request::sessionless(command) }
 }
 
-async fn submit(client: &Client, time: Duration) -> Result<Executed, Failure> {
+async fn submit(client: &ClusterClient, time: Duration) -> Result<Executed, Failure> {
     client.submit(&request(), &Bytes::from_static(b"four"), Instant::now() + time).await
 }
 

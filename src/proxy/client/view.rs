@@ -3,7 +3,7 @@
 //! One node keeps that state for the client ([`keelfs_protocol::KeepView`]), so only this node can answer. It
 //! ends the view when it restarts, when the client is silent for too long, or when a full disk needs the space.
 
-use super::{Answered, Client, Route, SendTo};
+use super::{Answered, ClusterClient, Route, SendTo};
 use bytes::{Bytes, BytesMut};
 use keelfs_fs::{Answer, Ino, LogIndex, Query, Refusal};
 use keelfs_protocol::{EndView, Failure, FileRange, QueryView, ReadView};
@@ -15,7 +15,7 @@ const END_TIME: Duration = Duration::from_secs(1);
 /// A state that a node keeps for this client. Once the node has ended the view, all calls are refused as
 /// `SessionEnded`.
 pub struct View {
-    pub(crate) client: Client,
+    pub(crate) client: ClusterClient,
     pub(crate) node: Route,
     /// The last log entry that the state reflects. Requests name the view by this index.
     pub(crate) at: LogIndex,

@@ -5,7 +5,7 @@
 
 use super::Session;
 use crate::ask::typed;
-use crate::client::Client;
+use crate::client::ClusterClient;
 use bytes::Bytes;
 use keelfs_base::limits::SESSION_LABEL_BYTES_MAX;
 use keelfs_fs::{Command, Credentials, MountProfile, Request};
@@ -21,7 +21,7 @@ const REGISTRATION_TIME: Duration = Duration::from_secs(2);
 
 /// The session that a proxy has now, if any.
 pub(crate) struct CurrentSession {
-    client: Client,
+    client: ClusterClient,
     /// Describes the session to people.
     pub(crate) label: String,
     /// What a mount tells the cluster about itself. Other proxies leave this unset.
@@ -45,7 +45,7 @@ pub(crate) enum SessionState {
 }
 
 impl CurrentSession {
-    pub(crate) fn new(client: Client, label: &str) -> CurrentSession {
+    pub(crate) fn new(client: ClusterClient, label: &str) -> CurrentSession {
         let label = label[..label.floor_char_boundary(SESSION_LABEL_BYTES_MAX)].to_string();
         CurrentSession { client, label, mount: OnceLock::new(), state: Mutex::default(), opening: Default::default() }
     }

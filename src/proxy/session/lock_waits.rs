@@ -8,7 +8,7 @@
 //! The list may be stale, and a request also leaves it for other reasons than a grant. So a waiter that wakes up must
 //! still ask the cluster.
 
-use crate::client::Client;
+use crate::client::ClusterClient;
 use keelfs_fs::{LockWait, SessionId};
 use keelfs_protocol::{AwaitLocks, Failure};
 use parking_lot::Mutex;
@@ -52,20 +52,20 @@ pub struct LockWaiter {
 
 impl LockWaits {
     /// A waiter for this request. The first waiter of a session starts the task that follows the session's list.
-    pub fn waiter(&self, client: &Client, session: SessionId, wait: LockWait) -> LockWaiter {
+    pub fn waiter(&self, client: &ClusterClient, session: SessionId, wait: LockWait) -> LockWaiter {
         let mut lists = self.lists.lock();
         let list = lists.entry(session).or_insert_with(|| self.start_following(client, session));
         LockWaiter { wait, list: list.subscribe(), pause: PAUSE_MIN }
     }
 
-    fn start_following(&self, client: &Client, session: SessionId) -> WaitList {
+    fn start_following(&self, client: &ClusterClient, session: SessionId) -> WaitList {
         let list = WaitList::default();
         tokio::spawn(self.clone().follow(client.clone(), session, list.clone()));
         list
     }
 
     /// Keep the list up to date, as long as it has waiters.
-    async fn follow(self, client: Client, session: SessionId, list: WaitList) {
+    async fn follow(self, client: ClusterClient, session: SessionId, list: WaitList) {
         // The hash of the list that was last published to the waiters; 0 while no list from a node is published. The
         // node responds as soon as its own list has another hash.
         let mut known_hash = 0;

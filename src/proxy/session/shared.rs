@@ -3,7 +3,7 @@
 //! share.
 //!
 //! For example, a program writes to a file. The proxy takes a sequence number, drops what the write touches from its
-//! cache, and lets the [`Client`] send the command until there is a result. That may take several *tries*. A refusal of
+//! cache, and lets the [`ClusterClient`] send the command until there is a result. That may take several *tries*. A refusal of
 //! the last try usually proves that nothing was changed. But if an earlier try got no response, that try may have been
 //! executed: the result is then *uncertain*, and some refusals prove nothing ([`ProxyParts::interpret`]).
 //!
@@ -21,7 +21,7 @@
 use super::Session;
 use super::current::CurrentSession;
 use super::opens::OpenInodes;
-use crate::client::Client;
+use crate::client::ClusterClient;
 use crate::client::cache::Cache;
 use crate::client::pace::{Pace, Place};
 use bytes::Bytes;
@@ -48,7 +48,7 @@ enum InSession {
 
 /// What the clones of a proxy and its background tasks share.
 pub(crate) struct ProxyParts {
-    pub(crate) client: Client,
+    pub(crate) client: ClusterClient,
     pub(crate) current: CurrentSession,
     pub(crate) opens: Mutex<OpenInodes>,
     /// Set if this proxy caches answers.
@@ -70,7 +70,7 @@ pub(crate) struct ProxyParts {
 }
 
 impl ProxyParts {
-    pub(crate) fn new(client: Client, label: &str) -> ProxyParts {
+    pub(crate) fn new(client: ClusterClient, label: &str) -> ProxyParts {
         ProxyParts {
             current: CurrentSession::new(client.clone(), label),
             client,

@@ -180,7 +180,7 @@ fn later() -> Instant {
 }
 
 fn client(addresses: &[SocketAddr]) -> Proxy {
-    Client::new(addresses.to_vec(), uuid::Uuid::nil()).unwrap().proxy("test")
+    ClusterClient::new(addresses.to_vec(), uuid::Uuid::nil()).unwrap().proxy("test")
 }
 
 fn name(name: &str) -> keelfs_fs::Name {

@@ -6,7 +6,7 @@
 use super::{Link, ROUND_TRIP};
 use crate::cluster::Cluster;
 use crate::run::Report;
-use keelfs::proxy::Client;
+use keelfs::proxy::ClusterClient;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -55,7 +55,7 @@ impl<'a> Observer<'a> {
     }
 }
 
-fn observe(client: &Client, place: u64, stopped: &mpsc::Receiver<()>) -> Vec<Sample> {
+fn observe(client: &ClusterClient, place: u64, stopped: &mpsc::Receiver<()>) -> Vec<Sample> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let mut samples = Vec::new();
     while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
@@ -65,7 +65,7 @@ fn observe(client: &Client, place: u64, stopped: &mpsc::Receiver<()>) -> Vec<Sam
 }
 
 /// `None` if the node does not respond, as during many faults.
-async fn sample(client: &Client, place: u64) -> Option<Sample> {
+async fn sample(client: &ClusterClient, place: u64) -> Option<Sample> {
     let address = crate::cluster::socket_address(place);
     let asked = Instant::now();
     // The status has the id, which changes when the node is replaced.

@@ -16,7 +16,7 @@ use keelfs::fs::{AttributeChanges, Credentials, Ino};
 use keelfs::fuse::table::mounted_at;
 use keelfs::fuse::{self, Mount, MountOptions};
 use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
-use keelfs::proxy::Client;
+use keelfs::proxy::ClusterClient;
 use keelfs::raft::Timing;
 use rustix::fs::{FlockOperation, Timespec, Timestamps, UTIME_OMIT, XattrFlags};
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,7 +75,7 @@ impl Mounted {
         let path = self.directory.path().join(name);
         fs::create_dir_all(&path).expect("a directory to mount at");
         // Only a client with a connection gets leases, and caches anything.
-        let client = Client::new(vec![self.address], uuid::Uuid::nil()).expect("a client");
+        let client = ClusterClient::new(vec![self.address], uuid::Uuid::nil()).expect("a client");
         let proxy = self.runtime.block_on(async { client.proxy("test") });
         fuse::mount(proxy, self.runtime.handle().clone(), &path, options).expect("a mount")
     }
@@ -121,7 +121,7 @@ fn start_node(runtime: &Runtime, data: &Path, cluster: uuid::Uuid, address: Sock
 
 /// In a new tree, it belongs to root.
 async fn take_top_directory(address: SocketAddr) {
-    let proxy = Client::new(vec![address], uuid::Uuid::nil()).expect("a client").proxy("test");
+    let proxy = ClusterClient::new(vec![address], uuid::Uuid::nil()).expect("a client").proxy("test");
     let changes = AttributeChanges { uid: Some(rustix::process::geteuid().as_raw()), ..AttributeChanges::default() };
     let chown = keelfs::fs::Command::SetAttributes { ino: Ino::ROOT, changes };
     proxy.submit(Credentials::default(), chown, Bytes::new(), Instant::now() + PATIENCE).await.expect("a new owner");

@@ -20,7 +20,7 @@ use crate::node::{self, Machine};
 use crate::os::{self, Rng};
 use bytes::Bytes;
 use keelfs::fs::{Credentials, Expected, ExpiryChange, Ino, Query};
-use keelfs::proxy::{Client, Proxy};
+use keelfs::proxy::{ClusterClient, Proxy};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
@@ -266,7 +266,7 @@ impl World {
     fn start_writer(&mut self, host: Host, body: Bytes) -> Writer {
         let others = self.hosts().into_iter().filter(|other| *other != host);
         let addresses = [host].into_iter().chain(others).map(network::address).collect();
-        let client = Client::new(addresses, node::cluster_id()).unwrap_or_else(|e| panic!("{e}"));
+        let client = ClusterClient::new(addresses, node::cluster_id()).unwrap_or_else(|e| panic!("{e}"));
         let writer = Writer { host, successes: Arc::default(), must_read: Arc::new(true.into()) };
         let machine = Machine::new(host, self.environment.seed);
         machine.within(&self.environment.network, 0, || {

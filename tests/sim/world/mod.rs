@@ -24,7 +24,7 @@ use crate::trace::Trace;
 use keelfs::log::StorageError;
 use keelfs::log::simulated::Survival;
 use keelfs::net::{NodeId, Rejection};
-use keelfs::proxy::{Client, Proxy};
+use keelfs::proxy::{ClusterClient, Proxy};
 use keelfs::raft::{Replica, Rewriting, Timing};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -168,11 +168,11 @@ impl World {
     }
 
     /// A client that knows the first voters, in random order.
-    fn client(&mut self) -> Client {
+    fn client(&mut self) -> ClusterClient {
         let mut addresses = node::known_addresses(self.environment.seed);
         let voters = node::voter_count(self.environment.seed);
         addresses[..voters as usize].rotate_left(self.rng.below(voters) as usize);
-        Client::new(addresses, node::cluster_id()).unwrap_or_else(|e| panic!("{e}"))
+        ClusterClient::new(addresses, node::cluster_id()).unwrap_or_else(|e| panic!("{e}"))
     }
 
     fn add_client_machine(&mut self, host: Host) {

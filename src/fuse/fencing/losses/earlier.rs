@@ -14,7 +14,7 @@ use crate::fencing::queue_marker::{ForeignMarker, QueueMarker};
 use crate::fencing::refused::RefusedProcesses;
 use crate::kernel_cache::inodes::KernelInodes;
 use keelfs_base::telemetry::repeated::Repeated;
-use keelfs_proxy::Client;
+use keelfs_proxy::ClusterClient;
 use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ impl Losses {
     /// The losses of a mount of these nodes at this path, including those of earlier mounts there. `None`: no loss is
     /// possible, because the mount does not write behind, and no earlier mount has left a marker.
     pub fn new(
-        nodes: &Client,
+        nodes: &ClusterClient,
         path: &Path,
         writes_behind: bool,
         inodes: Arc<KernelInodes>,

@@ -200,7 +200,7 @@ async fn large_files_stream_and_a_reader_gets_one_version() {
     assert_eq!(kind(changed.copy_to(&mut tokio::io::sink()).await), ErrorKind::Changed);
 
     // A view ends where its file ends, however much is asked for.
-    let nodes = proxy::Client::new(vec![cluster.address(1).parse().expect("an address")], Default::default());
+    let nodes = proxy::ClusterClient::new(vec![cluster.address(1).parse().expect("an address")], Default::default());
     let (proxy, deadline) = (nodes.expect("a client").proxy("test"), Instant::now() + PATIENCE);
     let view = proxy.view(deadline).await.expect("a view").expect("one is free");
     let ino = keelfs::fs::Ino(on_mount.ino());

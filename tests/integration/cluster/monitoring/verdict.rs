@@ -3,7 +3,7 @@
 use crate::cluster::manual::{examples, page};
 use crate::cluster::shell::{script, variable};
 use crate::common::{Cluster, PATIENCE, wait_for};
-use keelfs::proxy::Client;
+use keelfs::proxy::ClusterClient;
 use std::time::Instant;
 
 #[test]
@@ -20,7 +20,7 @@ fn a_machine_that_shuts_down_is_no_spare() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let _entered = runtime.enter();
     let nodes = vec![cluster.address(1).parse().expect("an address")];
-    let client = Client::with_keys(nodes, Default::default(), None).expect("a client");
+    let client = ClusterClient::with_keys(nodes, Default::default(), None).expect("a client");
     let notice = client.proxy("keel2, process 7, shutdown of mounts, node 2");
     runtime.block_on(notice.session(Instant::now() + PATIENCE)).expect("a session");
 

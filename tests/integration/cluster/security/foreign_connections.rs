@@ -2,7 +2,7 @@
 //! others.
 
 use crate::common::{Cluster, PATIENCE};
-use keelfs::proxy::Client;
+use keelfs::proxy::ClusterClient;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs;
 use std::io::{Read, Write};
@@ -104,12 +104,12 @@ fn strangers_are_closed_and_cost_little_while_the_node_serves() {
     // Clients that are idle after one request.
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build().expect("a runtime");
-    let status = |client: &Client| {
+    let status = |client: &ClusterClient| {
         let deadline = Instant::now() + PATIENCE;
         runtime.block_on(client.status(deadline)).map(drop)
     };
-    let client = || Client::new(vec![node], uuid::Uuid::nil()).expect("a client");
-    let clients: Vec<Client> = (0..IDLE_CLIENTS).map(|_| client()).collect();
+    let client = || ClusterClient::new(vec![node], uuid::Uuid::nil()).expect("a client");
+    let clients: Vec<ClusterClient> = (0..IDLE_CLIENTS).map(|_| client()).collect();
     let answered = clients.iter().filter(|client| status(client).is_ok()).count();
     assert_eq!(answered, IDLE_CLIENTS, "a client was refused");
     let idle = resident_kib(&cluster, 1);

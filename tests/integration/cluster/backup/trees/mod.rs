@@ -12,7 +12,7 @@ use crate::common::{Cluster, PATIENCE, keelfs, lacks, rounds};
 use bytes::Bytes;
 use commands::Maker;
 use keelfs::fs::{Answer, Command, Credentials, Ino, Query, Reply};
-use keelfs::proxy::{Client, Failure, Proxy};
+use keelfs::proxy::{ClusterClient, Failure, Proxy};
 use keelfs_archive::{Item, Reader};
 use manifest::{Detail, Manifest};
 use std::fs::File;
@@ -41,8 +41,9 @@ pub struct Tree {
 impl Tree {
     fn of(cluster: &Cluster) -> Tree {
         let (runtime, address) = (Runtime::new().expect("a runtime"), cluster.address(1).parse().expect("an address"));
-        let proxy = runtime
-            .block_on(async { Client::new(vec![address], Default::default()).expect("a client").proxy("trees") });
+        let proxy = runtime.block_on(async {
+            ClusterClient::new(vec![address], Default::default()).expect("a client").proxy("trees")
+        });
         Tree { runtime, proxy }
     }
 
