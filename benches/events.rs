@@ -5,7 +5,7 @@
 //! Raise `ulimit -n` to 10,000 first.
 
 use futures_util::future::try_join_all;
-use keelfs::client::{Client, Error, WatchOptions, Watcher};
+use keelfs_client::{Client, Error, WatchOptions, Watcher};
 use std::time::{Duration, Instant};
 
 const PATH: &str = "/bench-events";

@@ -3,8 +3,8 @@
 //! `cargo bench --bench segments` needs 2 GiB in the directory for temporary files.
 
 use bytes::Bytes;
-use keelfs::log::disk::RealDisk;
-use keelfs::log::{Body, Done, Entry, EntryId, Log, Options};
+use keelfs_log::disk::RealDisk;
+use keelfs_log::{Body, Done, Entry, EntryId, Log, Options};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use std::path::Path;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! temporary directory, on ports from 7901 and 8901 on, and fills them with a million files.
 
 use anyhow::{Result, ensure};
-use keelfs::client::{Client, RestoreOptions, WriteOptions};
+use keelfs_client::{Client, RestoreOptions, WriteOptions};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt;

@@ -2,6 +2,8 @@
 //!
 //! Rust programs use it by path, without a mount, through the module [`client`]:
 //!
+//! A program that needs only that module builds faster with the crate `keelfs-client`.
+//!
 //! ```no_run
 //! use keelfs::client::Client;
 //!
@@ -15,33 +17,9 @@
 //! }
 //! ```
 
-// Only `client` is meant for users. The other modules make up the program `keelfs`. Some of them are public, and names
-// that a release has had keep compiling, but their enums may gain variants. docs/architecture.md says what each module
-// contains and may import. To see their documentation:
-// `RUSTDOCFLAGS="--cfg internal_docs" cargo doc --document-private-items`.
+#[doc(inline)]
+pub use keelfs_client as client;
 
-pub mod client;
-
-mod backup;
-mod machine;
-
+// The program `keelfs`. To see its documentation: `RUSTDOCFLAGS="--cfg internal_docs" cargo doc --document-private-items`.
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod cli;
-#[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod gateway;
-#[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod monitor;
-#[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod node;
-
-// The layers that are crates of their own.
-use {
-    keelfs_archive as archive,
-    keelfs_base::{cgroup, durable, proc, text},
-};
-#[cfg_attr(not(internal_docs), doc(hidden))]
-pub use {
-    keelfs_base::{bugs, codec, limits, telemetry, timing},
-    keelfs_fs as fs, keelfs_fuse as fuse, keelfs_log as log, keelfs_net as net, keelfs_protocol as protocol,
-    keelfs_proxy as proxy, keelfs_raft as raft, keelfs_server as server,
-};

@@ -1,7 +1,7 @@
 //! The program `keelfs`. Its code is in the library, and begins at [`keelfs::cli::main`].
 
 #[global_allocator]
-static ALLOCATOR: keelfs::node::memory::Allocator = keelfs::node::memory::Allocator;
+static ALLOCATOR: keelfs_node::memory::Allocator = keelfs_node::memory::Allocator;
 
 fn main() -> std::process::ExitCode {
     keelfs::cli::main()

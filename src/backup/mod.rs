@@ -1,20 +1,16 @@
-//! Saves a tree into a tar [archive](crate::archive), and restores a tree from archives or from a snapshot.
+//! Saves a tree into a tar [archive](keelfs_archive). [`restore`](keelfs_client::restore) loads it again.
 //!
 //! For example, `keelfs backup` asks a node for a *view*, a frozen state of the tree as of, say, log entry 500, and
 //! writes all files of that view into an archive, while programs go on changing the live tree. That archive is a full
 //! backup. The next night, the command writes an *increment*: an archive with only what the entries after 500 have
 //! changed. A full backup and its increments form a chain.
 //!
-//! Invariants:
-//!
-//! * An archive shows the tree as of one log entry.
-//! * A restored tree becomes visible in one log entry, and only after all its archives have proved intact.
+//! Invariant: an archive shows the tree as of one log entry.
 //!
 //! | part | contents |
 //! |---|---|
-//! | [`source`] | what a backup reads: a [view](crate::proxy::View), a snapshot, or the disk of a stopped node |
+//! | [`source`] | what a backup reads: a [view](keelfs_proxy::View), a snapshot, or the disk of a stopped node |
 //! | [`save`] | writes the tree of a source into an archive |
-//! | [`restore`] | builds a tree from archives or a snapshot in a hidden directory, and then makes the tree visible |
 //! | [`series`] | the directory in which nightly backups keep their chains |
 //! | [`verify`] | checks whether archives and chains can be restored |
 //! | [`nightly`] | the rules of the nightly backup |
@@ -22,7 +18,6 @@
 //! Deliberately absent: arguments, settings of this machine, signals and the terminal. The command line has them.
 
 pub mod nightly;
-pub mod restore;
 pub mod save;
 pub mod series;
 pub mod source;

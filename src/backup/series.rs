@@ -14,10 +14,10 @@
 //! a clock may be wrong. An interrupted backup leaves such a name with `.part` appended, which a later run deletes.
 //! Files with other names are never touched.
 
-use crate::archive::{Reader, Start};
-use crate::client::{Error, Result};
-use crate::durable;
-use crate::text::plain;
+use keelfs_archive::{Reader, Start};
+use keelfs_base::durable;
+use keelfs_base::text::plain;
+use keelfs_client::{Error, Result};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

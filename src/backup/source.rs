@@ -6,17 +6,16 @@
 //!
 //! A [`Segment`] here is a range of bytes in a file of the tree, and has nothing to do with the segments of the log.
 
-use crate::archive::{SavedSchedule, Segment};
-use crate::client::{Client, TreePath};
-use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Name, Refusal};
-use crate::proxy::Failure;
-use crate::proxy::ask::{self, Ask, Within, typed};
-use crate::raft::StoredTree;
 use bytes::Bytes;
+use keelfs_archive::{SavedSchedule, Segment};
+use keelfs_client::restore::PIECE_BYTES;
+use keelfs_client::{Client, TreePath};
+use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Name, Refusal};
+use keelfs_proxy::Failure;
+use keelfs_proxy::ask::{self, Ask, Within, typed};
+use keelfs_raft::StoredTree;
 use std::sync::Arc;
 
-/// Files are read in pieces of this size.
-pub const PIECE_BYTES: u64 = 1 << 20;
 /// Damage is located in blocks of this size.
 const BLOCK_BYTES: u64 = 4096;
 /// A directory is listed in pages of at most so many entries.

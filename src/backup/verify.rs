@@ -4,8 +4,8 @@
 //! is needed. In a chain, each incremental backup must also continue the archive before it.
 
 use super::series::{Archive, failed, misplaced_after, misplaced_as_first};
-use crate::archive::{Item, Reader, Start};
-use crate::client::{Error, ErrorKind, Result};
+use keelfs_archive::{Item, Reader, Start};
+use keelfs_client::{Error, ErrorKind, Result};
 use rustix::fs::{Advice, fadvise};
 use std::fs::File;
 use std::io::Read;

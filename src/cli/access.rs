@@ -8,12 +8,12 @@
 
 use crate::cli::args::GivenPath;
 use crate::cli::args::values::Ttl;
-use crate::client::TreePath;
-use crate::machine::console::shell_word;
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::process::within;
-use crate::machine::remote::Remote;
-use crate::text::plain;
+use keelfs_base::text::plain;
+use keelfs_client::TreePath;
+use keelfs_machine::console::shell_word;
+use keelfs_machine::error::{Exit, ExitError, ExitResult};
+use keelfs_machine::process::within;
+use keelfs_machine::remote::Remote;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use std::fs::Metadata;

@@ -7,12 +7,12 @@
 //! Deliberately absent: a default file. Without `--config`, `serve` reads none.
 
 use crate::cli::args::{CommandLine, ServeArgs, Subcommand};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::settings::{MOUNT_POINT, Settings, read};
-use crate::text::plain;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command, CommandFactory, FromArgMatches};
+use keelfs_base::text::plain;
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::settings::{MOUNT_POINT, Settings, read};
 use std::any::TypeId;
 use std::error::Error;
 use std::ffi::OsString;
@@ -310,7 +310,7 @@ mod tests {
             ("own-session = true", ["line 1", "no setting"]),
         ] {
             let error = parse(text, "keelfs serve").unwrap_err();
-            assert_eq!(error.exit, crate::node::Exit::Setup);
+            assert_eq!(error.exit, keelfs_node::Exit::Setup);
             assert!(parts.iter().all(|part| error.message.contains(part)), "{text}: {error}");
         }
     }

@@ -15,17 +15,17 @@
 
 use crate::cli::args::{LocalArgs, RemoteArgs};
 use crate::cli::config;
-use crate::client::{self, NODES_VARIABLE, look_up, nodes_of_environment};
-use crate::fuse::Origin;
-use crate::machine::cluster::directory::ClusterDir;
-use crate::machine::console::shell_word;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::mounted_path::{HINT_TIME, Mount};
-use crate::machine::process::within;
-use crate::machine::remote::{DEFAULT_DIR, Remote};
-use crate::machine::settings::local::{Local, have_common_node, is_same};
-use crate::machine::settings::{DATA_DIRECTORY, SETTINGS};
-use crate::net::NodeList;
+use keelfs_client::{NODES_VARIABLE, look_up, nodes_of_environment};
+use keelfs_fuse::Origin;
+use keelfs_machine::cluster::directory::ClusterDir;
+use keelfs_machine::console::shell_word;
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::mounted_path::{HINT_TIME, Mount};
+use keelfs_machine::process::within;
+use keelfs_machine::remote::{DEFAULT_DIR, Remote};
+use keelfs_machine::settings::local::{Local, have_common_node, is_same};
+use keelfs_machine::settings::{DATA_DIRECTORY, SETTINGS};
+use keelfs_net::NodeList;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -82,7 +82,7 @@ fn named(args: &RemoteArgs) -> ExitResult<Option<Remote>> {
 /// The cluster of these nodes. If `cluster` is nil, any cluster that responds at their addresses is accepted.
 fn of_nodes(nodes: &NodeList, cluster: Uuid, args: &RemoteArgs) -> ExitResult<Remote> {
     let keys_directory = args.tls.clone().or_else(|| keys_for(nodes));
-    let keys = client::load_keys(keys_directory.as_deref())?;
+    let keys = keelfs_client::load_keys(keys_directory.as_deref())?;
     Remote::to(look_up(nodes)?, cluster, keys, args.timeout)
 }
 
@@ -123,7 +123,7 @@ fn nearest(args: &RemoteArgs, local: Option<&Local>, path_mount: Option<&Mount>)
 
 /// The id and the nodes of the machine's cluster. `None`: the machine has none, or only root could use it.
 fn usable_cluster(local: &Local, args: &RemoteArgs) -> ExitResult<Option<(Uuid, NodeList)>> {
-    let keys = client::keys_directory(local.keys(args.tls.as_deref()).as_deref())?;
+    let keys = keelfs_client::keys_directory(local.keys(args.tls.as_deref()).as_deref())?;
     if keys.is_none() && local.needs_root() { Ok(None) } else { local.cluster() }
 }
 
@@ -162,7 +162,7 @@ fn nodes_of(origin: &Origin) -> NodeList {
 /// mount does not tell its cluster, or the certificate needs root.
 fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
     // A trial cluster has its own certificates, which are used unless the user names one in `--tls` or `KEELFS_TLS`.
-    let user_names_keys = client::keys_directory(args.tls.as_deref())?.is_some();
+    let user_names_keys = keelfs_client::keys_directory(args.tls.as_deref())?.is_some();
     if !user_names_keys && let Some(trial) = trial_cluster_of(mount) {
         return trial.remote(args.timeout).map(Some);
     }

@@ -7,12 +7,12 @@
 use crate::cli::args::copy_path::{CopyPath, Endpoint};
 use crate::cli::args::{GivenPath, RemoteArgs, TxnItem};
 use crate::cli::{find, resolve};
-use crate::client::TreePath;
-use crate::machine::console::shell_word;
-use crate::machine::mounted_path::{HINT_TIME, MountedPath};
-use crate::machine::process::runtime::block_on;
-use crate::machine::remote::Remote;
 use clap::{ArgMatches, FromArgMatches};
+use keelfs_client::TreePath;
+use keelfs_machine::console::shell_word;
+use keelfs_machine::mounted_path::{HINT_TIME, MountedPath};
+use keelfs_machine::process::runtime::block_on;
+use keelfs_machine::remote::Remote;
 use std::ffi::OsString;
 
 /// The hint for a subcommand that has failed, given its parsed command line. `None`: no absolute path in the arguments

@@ -33,19 +33,19 @@ mod output;
 mod paths;
 mod resolve;
 
-use crate::machine::console::warn;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::lock::guard;
-use crate::machine::process::runtime::block_on;
-use crate::machine::process::system_log::LogWriter;
-use crate::machine::process::trace;
-use crate::node::Exit;
-use crate::raft::LOG_FILTER;
 use args::{CommandLine, Subcommand, SystemdCommand};
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use coordinate::{lock, txn, watch};
 use files::{backup, contents, cp, names, nightly, quota, restore, snapshot, stat, ttl, verify};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
+use keelfs_machine::console::warn;
+use keelfs_machine::error::{Context, ExitError, ExitResult};
+use keelfs_machine::lock::guard;
+use keelfs_machine::process::runtime::block_on;
+use keelfs_machine::process::system_log::LogWriter;
+use keelfs_machine::process::trace;
+use keelfs_node::Exit;
+use keelfs_raft::LOG_FILTER;
 use node::{generate, invite, join, keys, log, member, reboot, recover, reload, serve, setup, systemd};
 use output::Output;
 use std::process::ExitCode;
@@ -145,7 +145,7 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
         Subcommand::Guard { command } => guard::guard(&command),
         Subcommand::Watch(args) => block_on(watch::watch(args, output)),
         Subcommand::Txn(args) => block_on(txn::txn(args, output)),
-        Subcommand::Replay { dir } => crate::fuse::replay_orders(&dir).context(|| "cannot replay changes".into()),
+        Subcommand::Replay { dir } => keelfs_fuse::replay_orders(&dir).context(|| "cannot replay changes".into()),
         Subcommand::Reload(args) => reload::reload(args, output),
         Subcommand::Systemd(subcommand) => systemd::run(subcommand, output),
         Subcommand::Generate { dir } => generate::generate(&dir),

@@ -4,8 +4,8 @@
 //! A copy to this machine is first written to a hidden file beside its target ([`copy_beside`]), so that a failed copy
 //! leaves the target as it was. [`install`] then puts the complete copy in the target's place.
 
-use crate::client::NewMode;
-use crate::limits::{XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
+use keelfs_base::limits::{XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
+use keelfs_client::NewMode;
 use rustix::fs::{Access, XattrFlags, access, fremovexattr, fsetxattr, getxattr, lgetxattr, listxattr};
 use rustix::process::geteuid;
 use std::fs::{File, Metadata, Permissions};

@@ -3,12 +3,11 @@
 //! The reader of the output may end early, as in `keelfs … | head`. That is no error: further output is discarded. A
 //! subcommand that would otherwise run forever waits for [`reader_ended`].
 
-use crate::client::TreePath;
-use crate::machine::console::{raw, write_message};
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::telemetry::lines::Lines;
-use crate::text::{plain, printable, unicode};
-use rustix::fs::{FileType, Mode, fchmod, fstat};
+use keelfs_base::telemetry::lines::Lines;
+use keelfs_base::text::{printable, unicode};
+use keelfs_client::TreePath;
+use keelfs_machine::console::{raw, write_message};
+use keelfs_machine::error::{Context, ExitError, ExitResult};
 use serde::Serialize;
 use serde_json::Value;
 use std::io::{IsTerminal, Write, stderr, stdin, stdout};
@@ -55,24 +54,6 @@ impl Output {
             write_message(ERROR_PRIORITY, &error.message);
         }
     }
-}
-
-/// If standard output is a file, closes that file to other users. Call this before a secret is printed: the shell has
-/// created the file of `keelfs invite >FILE` with the umask, which usually lets everybody read.
-pub fn make_private() -> ExitResult {
-    let file = fstat(stdout()).context(|| "cannot use standard output".into())?;
-    let mode = Mode::from_raw_mode(file.st_mode);
-    let is_regular = FileType::from_raw_mode(file.st_mode) == FileType::RegularFile;
-    if !is_regular || !mode.intersects(Mode::RWXG | Mode::RWXO) {
-        return Ok(());
-    }
-    fchmod(stdout(), mode & Mode::RWXU).map_err(|why| {
-        ExitError::failed(format!(
-            "cannot close the file of standard output to other users: {}; the output is secret, so use a file with \
-             mode 600, or a pipe",
-            plain(&why)
-        ))
-    })
 }
 
 /// Resolves when standard output is a pipe whose reader has ended.
@@ -160,7 +141,7 @@ pub fn duration(time: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::syntax::parse_duration_ns;
+    use keelfs_fs::syntax::parse_duration_ns;
 
     #[test]
     fn durations_are_shown_in_days_and_are_valid_input() {

@@ -8,11 +8,11 @@
 //! *leaves the tree*: only a machine can follow it, and it may lead back into the tree through a mount. So the checks
 //! also follow such links on this machine.
 
-use crate::client::{Client, Error, ErrorKind, TreePath};
-use crate::fs::Ino;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::mounted_path::{local_path, local_target, origin_at, our_mounts};
-use crate::proxy::Failure;
+use keelfs_client::{Client, Error, ErrorKind, TreePath};
+use keelfs_fs::Ino;
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::mounted_path::{local_path, local_target, origin_at, our_mounts};
+use keelfs_proxy::Failure;
 use rustix::fs::{FileType, Statx};
 use std::fmt::Display;
 

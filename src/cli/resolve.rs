@@ -10,13 +10,13 @@
 
 use crate::cli::args::{GivenPath, RemoteArgs};
 use crate::cli::{find, paths};
-use crate::client::{Client, TreePath};
-use crate::fs::{FileKind, Ino, SNAPSHOTS_NAME};
-use crate::machine::console::{for_stderr, shell_word, warn};
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::mounted_path::{MountedPath, local_target, our_mounts};
-use crate::machine::remote::Remote;
-use crate::text::plain;
+use keelfs_base::text::plain;
+use keelfs_client::{Client, TreePath};
+use keelfs_fs::{FileKind, Ino, SNAPSHOTS_NAME};
+use keelfs_machine::console::{for_stderr, shell_word, warn};
+use keelfs_machine::error::{Exit, ExitError, ExitResult};
+use keelfs_machine::mounted_path::{MountedPath, local_target, our_mounts};
+use keelfs_machine::remote::Remote;
 use rustix::fs::Statx;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;

@@ -10,12 +10,12 @@
 use super::error::Result;
 use super::path::TreePath;
 use super::queues::WriteQueues;
-use crate::fs::{
+use bytes::Bytes;
+use keelfs_fs::{
     Answer, Attributes, Command, Credentials, DirectoryEntry, FileKind, Ino, Location, Name, Query, Refusal, Reply,
 };
-use crate::proxy::ask::{self, Ask, Within, typed};
-use crate::proxy::{Failure, Proxy, Sender, View};
-use bytes::Bytes;
+use keelfs_proxy::ask::{self, Ask, Within, typed};
+use keelfs_proxy::{Failure, Proxy, Sender, View};
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,14 +33,17 @@ const PAGE_ENTRIES: u32 = 1000;
 /// If the future of a change is dropped, the change may or may not be made.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) proxy: Proxy,
+    #[doc(hidden)]
+    pub proxy: Proxy,
     /// If set, queries go to this view, the state at one log index, instead of the current state.
     view: Option<Arc<View>>,
     /// The directory where paths begin: the root of the tree, or the root of a snapshot. A client whose root is in a
     /// snapshot must only be used for reading.
-    pub(crate) root: Ino,
+    #[doc(hidden)]
+    pub root: Ino,
     /// Applies to each call and not to a whole operation, because an upload takes as long as its size requires.
-    pub(crate) timeout: Duration,
+    #[doc(hidden)]
+    pub timeout: Duration,
     credentials: Credentials,
     /// Applies to new files and directories whose mode the caller does not choose.
     pub(super) umask: u32,
@@ -115,7 +118,8 @@ impl Client {
 
     /// A client that answers queries from this view. To get the contents that files have in the view, read them with
     /// [`Client::bytes`]: [`Client::read`] and [`Client::open`] always read the current contents.
-    pub(crate) fn as_of(&self, view: Arc<View>) -> Client {
+    #[doc(hidden)]
+    pub fn as_of(&self, view: Arc<View>) -> Client {
         Client { view: Some(view), ..self.clone() }
     }
 
@@ -125,18 +129,21 @@ impl Client {
     }
 
     /// The deadline for a call that begins now.
-    pub(crate) fn deadline(&self) -> Instant {
+    #[doc(hidden)]
+    pub fn deadline(&self) -> Instant {
         Instant::now() + self.timeout
     }
 
     /// Send a query, and return the value in its answer. An `Ask<T>` is a query whose answer contains a `T`.
-    pub(crate) async fn ask<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
+    #[doc(hidden)]
+    pub async fn ask<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
         typed(self.query(ask.query).await?)
     }
 
     /// As [`Client::ask`], but the node that this client is connected to answers from the state that it has, without
     /// asking the leader. The answer may be outdated. This ignores the client's view.
-    pub(crate) async fn peek<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
+    #[doc(hidden)]
+    pub async fn peek<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
         typed(Box::pin(self.proxy.peek(ask.query, self.deadline())).await?)
     }
 
@@ -152,17 +159,20 @@ impl Client {
     }
 
     /// Execute a command without a body, whose reply does not matter.
-    pub(crate) async fn run(&self, command: Command) -> Result<(), Failure> {
+    #[doc(hidden)]
+    pub async fn run(&self, command: Command) -> Result<(), Failure> {
         self.submit(command, Bytes::new()).await.map(drop)
     }
 
     /// Execute a command, and return what its reply contains.
-    pub(crate) async fn execute<T: Within<Reply>>(&self, command: Command, body: Bytes) -> Result<T, Failure> {
+    #[doc(hidden)]
+    pub async fn execute<T: Within<Reply>>(&self, command: Command, body: Bytes) -> Result<T, Failure> {
         typed(self.submit(command, body).await?)
     }
 
     /// Execute a command, and return its reply.
-    pub(crate) async fn submit(&self, command: Command, body: Bytes) -> Result<Reply, Failure> {
+    #[doc(hidden)]
+    pub async fn submit(&self, command: Command, body: Bytes) -> Result<Reply, Failure> {
         match Box::pin(self.proxy.submit(self.credentials, command, body, self.deadline())).await {
             // `Damaged` has two causes: stored data was unreadable, or a node's response was. A command reads no stored
             // data, so the response was unreadable, and it is unknown whether the command was executed.
@@ -172,7 +182,8 @@ impl Client {
     }
 
     /// The inode at a path.
-    pub(crate) async fn resolve(&self, path: &TreePath) -> Result<Attributes, Failure> {
+    #[doc(hidden)]
+    pub async fn resolve(&self, path: &TreePath) -> Result<Attributes, Failure> {
         if self.root == Ino::ROOT {
             return self.ask(ask::resolve(path.as_bytes())).await;
         }
@@ -187,7 +198,8 @@ impl Client {
     }
 
     /// A part of a file, from the view if this client has one.
-    pub(crate) async fn bytes(&self, ino: Ino, offset: u64, length: u32) -> Result<Bytes, Failure> {
+    #[doc(hidden)]
+    pub async fn bytes(&self, ino: Ino, offset: u64, length: u32) -> Result<Bytes, Failure> {
         match &self.view {
             Some(view) => view.read(ino, offset, length, self.deadline()).await,
             None => self.proxy.read(ino, offset, length, self.deadline()).await,
@@ -195,7 +207,8 @@ impl Client {
     }
 
     /// As [`Client::resolve`], but a path that does not exist gives `None`.
-    pub(crate) async fn find(&self, path: &TreePath) -> Result<Option<Attributes>, Failure> {
+    #[doc(hidden)]
+    pub async fn find(&self, path: &TreePath) -> Result<Option<Attributes>, Failure> {
         match self.resolve(path).await {
             Err(Failure::Refused(Refusal::NoSuchName)) => Ok(None),
             found => found.map(Some),
@@ -204,7 +217,8 @@ impl Client {
 
     /// Make a call on the inode at a path. If that inode is deleted before the call, look up the path again, and repeat
     /// the call with the inode that has replaced it.
-    pub(crate) async fn on_file<T, F>(&self, path: &TreePath, call: impl Fn(Attributes) -> F) -> Result<T, Failure>
+    #[doc(hidden)]
+    pub async fn on_file<T, F>(&self, path: &TreePath, call: impl Fn(Attributes) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
     {
@@ -232,7 +246,8 @@ impl Client {
     }
 
     /// The value of an extended attribute, stored or computed. `None`: the inode lacks the attribute.
-    pub(crate) async fn xattr(&self, ino: Ino, name: Bytes) -> Result<Option<Bytes>, Failure> {
+    #[doc(hidden)]
+    pub async fn xattr(&self, ino: Ino, name: Bytes) -> Result<Option<Bytes>, Failure> {
         match self.ask(ask::xattr(ino, name)).await {
             Err(Failure::Refused(Refusal::NoSuchXattr)) => Ok(None),
             value => value.map(Some),
@@ -240,7 +255,8 @@ impl Client {
     }
 
     /// The next entries of a listing. `None`: there are no more.
-    pub(crate) async fn next_page(&self, pages: &mut Pages) -> Result<Option<Vec<DirectoryEntry>>, Failure> {
+    #[doc(hidden)]
+    pub async fn next_page(&self, pages: &mut Pages) -> Result<Option<Vec<DirectoryEntry>>, Failure> {
         let entries = self.ask(ask::read_directory(pages.directory, pages.after, PAGE_ENTRIES)).await?.entries;
         let Some(last) = entries.last() else { return Ok(None) };
         pages.after = last.cookie;
@@ -248,7 +264,8 @@ impl Client {
     }
 
     /// The entries of a directory, oldest first. Stops after the page that reaches `limit`.
-    pub(crate) async fn entries(&self, directory: Ino, limit: usize) -> Result<Vec<DirectoryEntry>, Failure> {
+    #[doc(hidden)]
+    pub async fn entries(&self, directory: Ino, limit: usize) -> Result<Vec<DirectoryEntry>, Failure> {
         let mut all = Vec::new();
         let mut pages = Pages::of(directory);
         while all.len() < limit {

@@ -7,10 +7,9 @@ use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::modes::own_umask;
 use super::probe::{choose_cluster, no_response};
-use crate::net::{Keys, NodeList};
-use crate::proxy;
-use crate::text::plain;
-use crate::timing::DEFAULT_TIMEOUT;
+use keelfs_base::text::plain;
+use keelfs_base::timing::DEFAULT_TIMEOUT;
+use keelfs_net::{Keys, NodeList};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -46,7 +45,8 @@ impl Client {
     }
 
     /// A client with a session that is named after this process and its purpose.
-    pub(crate) fn with_session(nodes: &proxy::ClusterClient, purpose: &str, timeout: Duration) -> Client {
+    #[doc(hidden)]
+    pub fn with_session(nodes: &keelfs_proxy::ClusterClient, purpose: &str, timeout: Duration) -> Client {
         let mut client = Client::new(nodes.proxy(&session_label(std::process::id(), purpose)), timeout);
         client.umask = own_umask();
         client
@@ -54,7 +54,7 @@ impl Client {
 }
 
 /// How a process of this machine appears in `keelfs sessions`.
-pub(crate) fn session_label(pid: u32, purpose: &str) -> String {
+pub fn session_label(pid: u32, purpose: &str) -> String {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     format!("{}, process {pid}, {purpose}", host.trim())
 }
@@ -97,7 +97,7 @@ impl ConnectOptions {
         let nodes = look_up_until(names, deadline).await?;
 
         // The id of the cluster is not known yet. With the nil id, a client accepts nodes of any cluster.
-        let any_cluster = proxy::ClusterClient::with_keys(nodes.clone(), Uuid::nil(), keys.clone())?;
+        let any_cluster = keelfs_proxy::ClusterClient::with_keys(nodes.clone(), Uuid::nil(), keys.clone())?;
         let one_cluster = match choose_cluster(&any_cluster, &nodes, keys.as_ref(), deadline).await? {
             Some(chosen) => {
                 if let Some(warning) = chosen.warning {
@@ -109,7 +109,7 @@ impl ConnectOptions {
             // Wait until the deadline for the first answer, and use that node's cluster.
             None => {
                 let cluster = any_cluster.status(deadline).await.map_err(|_| no_response(&nodes))?.cluster;
-                proxy::ClusterClient::with_keys(nodes, cluster, keys)?
+                keelfs_proxy::ClusterClient::with_keys(nodes, cluster, keys)?
             }
         };
 

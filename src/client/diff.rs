@@ -8,9 +8,9 @@ use super::calls::Client;
 use super::error::Result;
 use super::snapshot::{Snapshot, quoted};
 use super::view::view_error;
-use crate::fs::{DifferingName, FileKind, Ino};
-use crate::proxy::ask;
 use bytes::Bytes;
+use keelfs_fs::{DifferingName, FileKind, Ino};
+use keelfs_proxy::ask;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -47,6 +47,19 @@ pub enum DifferenceKind {
     Modified,
 }
 
+impl DifferenceKind {
+    /// The word that the command line prints, and the former path after a rename.
+    #[doc(hidden)]
+    pub fn word_and_former_path(&self) -> (&'static str, Option<&PathBuf>) {
+        match self {
+            DifferenceKind::Created => ("created", None),
+            DifferenceKind::Removed => ("removed", None),
+            DifferenceKind::Modified => ("modified", None),
+            DifferenceKind::Renamed { from } => ("renamed", Some(from)),
+        }
+    }
+}
+
 impl Snapshot {
     /// What differs in another snapshot, or with `None` in the live tree as of one moment. Sorted by path. The work
     /// grows with the changes, and not with the tree.
@@ -67,7 +80,8 @@ impl Client {
     /// The names arrive in pages, and the live tree can change between two pages. So `diff` compares with the live tree
     /// through a *view*, the state at one log index, which the node keeps for this client. [`view_error`] lets `diff`
     /// begin again if the node loses that view.
-    pub(crate) async fn differing(&self, old: Ino, new: Ino) -> Result<Vec<DifferingName>> {
+    #[doc(hidden)]
+    pub async fn differing(&self, old: Ino, new: Ino) -> Result<Vec<DifferingName>> {
         // The start of a page is given by an inode, and by how many names of that inode earlier pages have listed.
         const FIRST_PAGE: (Ino, u32) = (Ino(0), 0);
         let mut names = Vec::new();

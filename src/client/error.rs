@@ -1,8 +1,8 @@
 //! The error of all operations.
 
-use crate::fs::{Refusal, Shortage};
-use crate::net::DateError;
-use crate::proxy::{Failure, NoAddress};
+use keelfs_fs::{Refusal, Shortage};
+use keelfs_net::DateError;
+use keelfs_proxy::{Failure, NoAddress};
 use std::{fmt, io};
 
 /// The result of an operation.
@@ -22,7 +22,8 @@ pub struct Error {
     is_of_call: bool,
     /// Set if a certificate was refused because it has expired, or is not valid yet. The cause may be a wrong clock,
     /// so a mount that starts can decide to wait and try again.
-    pub(crate) date_error: Option<DateError>,
+    #[doc(hidden)]
+    pub date_error: Option<DateError>,
 }
 
 /// The kinds of errors that a program may want to tell apart.
@@ -89,21 +90,25 @@ impl Error {
         self.kind
     }
 
-    pub(crate) fn new(kind: ErrorKind, why: impl Into<String>) -> Error {
+    #[doc(hidden)]
+    pub fn new(kind: ErrorKind, why: impl Into<String>) -> Error {
         Error { kind, what: String::new(), why: why.into(), is_of_call: false, date_error: None }
     }
 
-    pub(crate) fn other(why: impl Into<String>) -> Error {
+    #[doc(hidden)]
+    pub fn other(why: impl Into<String>) -> Error {
         Error::new(ErrorKind::Other, why)
     }
 
     /// A certificate cannot be used, or was refused.
-    pub(crate) fn denied(why: &dyn fmt::Display, date_error: Option<DateError>) -> Error {
+    #[doc(hidden)]
+    pub fn denied(why: &dyn fmt::Display, date_error: Option<DateError>) -> Error {
         Error { date_error, ..Error::new(ErrorKind::PermissionDenied, why.to_string()) }
     }
 
     /// The error of a call that the cluster refused or did not complete.
-    pub(crate) fn call(action: &str, on: &dyn fmt::Display, failure: &Failure) -> Error {
+    #[doc(hidden)]
+    pub fn call(action: &str, on: &dyn fmt::Display, failure: &Failure) -> Error {
         Error::from(failure.clone()).during(action, on)
     }
 
@@ -118,17 +123,20 @@ impl Error {
 
     /// Whether this client has found an argument invalid by itself, without a refusal from the cluster. A subcommand
     /// then ends with the exit code for wrong usage.
-    pub(crate) fn is_usage(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_usage(&self) -> bool {
         self.kind == ErrorKind::InvalidInput && !self.is_of_call
     }
 
     /// Say what has failed. With the action `write` on `/a`, the text becomes `cannot write /a: …`.
-    pub(crate) fn during(self, action: &str, on: &dyn fmt::Display) -> Error {
+    #[doc(hidden)]
+    pub fn during(self, action: &str, on: &dyn fmt::Display) -> Error {
         Error { what: format!("{action} {on}"), ..self }
     }
 
     /// Add a remark to the text.
-    pub(crate) fn and(self, remark: &str) -> Error {
+    #[doc(hidden)]
+    pub fn and(self, remark: &str) -> Error {
         Error { why: format!("{}; {remark}", self.why), ..self }
     }
 }
@@ -215,6 +223,6 @@ impl From<Error> for io::Error {
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Error {
-        Error::new(ErrorKind::Io(error.kind()), crate::text::plain(&error))
+        Error::new(ErrorKind::Io(error.kind()), keelfs_base::text::plain(&error))
     }
 }

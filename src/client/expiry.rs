@@ -9,11 +9,11 @@
 use super::calls::{Client, Pages};
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
-use crate::fs::{Attributes, Command, ExpiryChange, FileKind, Ino, Refusal, syntax};
-use crate::proxy::{Failure, ask};
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use keelfs_fs::{Attributes, Command, ExpiryChange, FileKind, Ino, Refusal, syntax};
+use keelfs_proxy::{Failure, ask};
 use std::path::Path;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use std::time::Duration;
 const FILES_AT_ONCE: usize = 64;
 
 /// A name whose file will expire.
-pub(crate) struct Expiring {
+pub struct Expiring {
     pub path: TreePath,
     pub kind: FileKind,
     pub seconds_left: u64,
@@ -66,14 +66,16 @@ impl Client {
     }
 
     /// The value of a directory's attribute `default-ttl`, if it has one.
-    pub(crate) async fn default_ttl(&self, path: &TreePath) -> Result<Option<String>> {
+    #[doc(hidden)]
+    pub async fn default_ttl(&self, path: &TreePath) -> Result<Option<String>> {
         let value = self.on_file(path, |file| self.xattr(file.ino, Bytes::from("user.keelfs.default-ttl"))).await;
         let value = value.map_err(|why| Error::call("read the expiry of", path, &why))?;
         Ok(value.map(|value| String::from_utf8_lossy(&value).into()))
     }
 
     /// All that will expire at or below a path, sorted by path.
-    pub(crate) async fn expiring_below(&self, top: &TreePath) -> Result<Vec<Expiring>> {
+    #[doc(hidden)]
+    pub async fn expiring_below(&self, top: &TreePath) -> Result<Vec<Expiring>> {
         let mut all = self.walk_expiring(top).await.map_err(|why| Error::call("list the expiries of", top, &why))?;
         all.sort_by(|one, other| one.path.as_bytes().cmp(other.path.as_bytes()));
         Ok(all)
@@ -128,7 +130,8 @@ impl Client {
     }
 
     /// The seconds until an inode expires. `None`: it does not expire.
-    pub(crate) async fn seconds_left(&self, ino: Ino) -> Result<Option<u64>, Failure> {
+    #[doc(hidden)]
+    pub async fn seconds_left(&self, ino: Ino) -> Result<Option<u64>, Failure> {
         self.number(ino, "user.keelfs.ttl").await
     }
 

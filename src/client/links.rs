@@ -9,10 +9,10 @@ use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
 use super::view::view_error;
-use crate::fs::{Attributes, FileKind, Refusal};
-use crate::proxy::{Failure, ask};
-use crate::text::printable;
 use bytes::Bytes;
+use keelfs_base::text::printable;
+use keelfs_fs::{Attributes, FileKind, Refusal};
+use keelfs_proxy::{Failure, ask};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
@@ -35,7 +35,8 @@ enum Destination {
 impl Client {
     /// The path of the file to which `path` leads, with all links followed. If the last name is a link that dangles or
     /// cannot be followed, the result is the path of that link instead.
-    pub(crate) async fn target_or_link(&self, path: &TreePath) -> Result<TreePath> {
+    #[doc(hidden)]
+    pub async fn target_or_link(&self, path: &TreePath) -> Result<TreePath> {
         match self.real_path(path).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
             // A link cannot be followed, as when it leads out of the tree or in a circle.
@@ -51,7 +52,8 @@ impl Client {
     }
 
     /// Follow the links in the directories of a path, but not a link at its end.
-    pub(crate) async fn real_directory(&self, path: &TreePath) -> Result<TreePath> {
+    #[doc(hidden)]
+    pub async fn real_directory(&self, path: &TreePath) -> Result<TreePath> {
         match path.split() {
             Some((above, name)) if !above.is_root() => Ok(self.real_path(&above).await?.join(name)),
             _ => Ok(path.clone()),
@@ -59,7 +61,8 @@ impl Client {
     }
 
     /// Follow all links in a path. The result has no links, and need not exist.
-    pub(crate) async fn real_path(&self, path: &TreePath) -> Result<TreePath> {
+    #[doc(hidden)]
+    pub async fn real_path(&self, path: &TreePath) -> Result<TreePath> {
         // Most paths have no links. One query for the whole path shows that, and saves the walk name by name.
         let may_have_links = match self.resolve(path).await {
             Ok(found) => found.kind == FileKind::Symlink,
@@ -76,7 +79,8 @@ impl Client {
     }
 
     /// As [`Client::real_path`], for a path that is relative to `directory`, and may contain `..`.
-    pub(crate) async fn follow_from(&self, directory: TreePath, path: &[u8]) -> Result<TreePath> {
+    #[doc(hidden)]
+    pub async fn follow_from(&self, directory: TreePath, path: &[u8]) -> Result<TreePath> {
         match self.follow(directory, path).await? {
             Destination::Inside(real) => Ok(real),
             Destination::Outside { target, .. } => {
@@ -86,7 +90,8 @@ impl Client {
     }
 
     /// If this path leads through a link with an absolute target: the local path to which it then leads.
-    pub(crate) async fn way_out(&self, path: &TreePath) -> Option<PathBuf> {
+    #[doc(hidden)]
+    pub async fn way_out(&self, path: &TreePath) -> Option<PathBuf> {
         let destination = self.follow(TreePath::root(), path.as_bytes()).await.ok()?;
         let Destination::Outside { target, remaining } = destination else { return None };
         let mut local = PathBuf::from(OsString::from_vec(target));

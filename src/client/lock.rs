@@ -26,15 +26,15 @@ use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
 use super::read::check_is_file;
 use super::transaction::Transaction;
-use crate::bugs::{self, Bug};
-use crate::fs::{
+use bytes::Bytes;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::limits::{SESSION_LIFETIMES_NS, SESSION_TTL_NS};
+use keelfs_base::timing::KEEP_ALIVE_INTERVAL;
+use keelfs_fs::{
     Attributes, Command, ExpiryChange, Ino, Location, LockMode, LockOwner, LockRange, LockStatus, NewNode, Refusal,
     Reply,
 };
-use crate::limits::{SESSION_LIFETIMES_NS, SESSION_TTL_NS};
-use crate::proxy::{Failure, InUse, Sender, ask, since_boot};
-use crate::timing::KEEP_ALIVE_INTERVAL;
-use bytes::Bytes;
+use keelfs_proxy::{Failure, InUse, Sender, ask, since_boot};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -237,7 +237,8 @@ impl Client {
 
     /// Lock the root directory, and wait at most `wait` for it. This creates no file, so it works on full disks. It
     /// blocks no program on a mount, because the kernel does not pass the locks of directories on to the mount.
-    pub(crate) async fn lock_root(&self, wait: Duration) -> Result<Lock> {
+    #[doc(hidden)]
+    pub async fn lock_root(&self, wait: Duration) -> Result<Lock> {
         self.lock("/", LockOptions { is_of_root: true, ..LockOptions::new().wait(wait) }).await
     }
 
@@ -497,12 +498,14 @@ impl Lock {
     }
 
     /// Whether the holder has only the last sixth of the lifetime left, in which it must stop.
-    pub(crate) fn is_lost(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_lost(&self) -> bool {
         self.time_left() <= self.session.ttl / 6
     }
 
     /// When the holder must have stopped, as a time since the boot.
-    pub(crate) fn deadline(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn deadline(&self) -> Duration {
         let of_session = *self.session.stop_by.lock();
         match *self.session.locked_file.lock() {
             LockedFile::InPlace => of_session,
@@ -511,7 +514,8 @@ impl Lock {
     }
 
     /// Whether the path no longer leads to the locked file.
-    pub(crate) fn is_displaced(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_displaced(&self) -> bool {
         matches!(*self.session.locked_file.lock(), LockedFile::Displaced { .. })
     }
 
@@ -521,7 +525,8 @@ impl Lock {
     ///
     /// If the cluster does not confirm the barrier in time, abandon the session instead of releasing the lock. The
     /// session then expires, which sets a barrier too.
-    pub(crate) async fn refuse_late_changes(&self) {
+    #[doc(hidden)]
+    pub async fn refuse_late_changes(&self) {
         let reply = self.session.submit(Command::Barrier, Instant::now() + BARRIER_TIME).await;
         if let Err(Failure::NoMajority | Failure::Backlog | Failure::Unknown) = reply {
             self.session.client.proxy.abandon();

@@ -1,13 +1,13 @@
 //! What is known about a file, besides its contents.
 
-use crate::fs::{Attributes, FileKind, Name, Timestamp};
+use keelfs_fs::{Attributes, FileKind, Name, Timestamp};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The metadata of a file, directory or other object, as of one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Metadata(pub(crate) Attributes);
+pub struct Metadata(#[doc(hidden)] pub Attributes);
 
 impl Metadata {
     /// A regular file, a directory, a symbolic link, …
@@ -68,8 +68,10 @@ pub fn system_time(time: Timestamp) -> SystemTime {
 /// An entry of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
-    pub(crate) name: Name,
-    pub(crate) metadata: Metadata,
+    #[doc(hidden)]
+    pub name: Name,
+    #[doc(hidden)]
+    pub metadata: Metadata,
 }
 
 impl DirEntry {

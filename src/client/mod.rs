@@ -1,6 +1,19 @@
 //! The tree by path, for Rust programs: files, directories, compare-and-swap, expiry, locks, events,
 //! transactions and snapshots, without a mount.
 //!
+//! ```no_run
+//! use keelfs_client::Client;
+//!
+//! #[tokio::main]
+//! async fn main() -> std::io::Result<()> {
+//!     let client = Client::from_env().await?; // KEELFS_NODES, and KEELFS_TLS if the cluster uses TLS
+//!     let version = client.write("/greeting", "hello").await?;
+//!     client.compare_and_swap("/greeting", version, "goodbye").await?;
+//!     assert_eq!(client.read("/greeting").await?.bytes, b"goodbye");
+//!     Ok(())
+//! }
+//! ```
+//!
 //! [`Client`] has all operations, and [`Error`] is their only error. Every operation is linearizable: it sees all
 //! changes that completed before it began, through any client or mount. A change that has returned is durable on a
 //! majority of the nodes.
@@ -20,7 +33,8 @@
 // | 3 | `probe` `connect` `upgrade` | which nodes, which certificate, which cluster; which nodes lack a feature |
 // | 4 | `expiry` `read` `write` `names` `remove` | the operations by path |
 // | 5 | `view` `links` `transaction` `watch` `lock` | coordination: several files in one step, events, locks |
-// | 6 | `snapshot` `schedule` `diff` | snapshots. `backup` adds their restore |
+// | 6 | `snapshot` `schedule` `diff` | snapshots |
+// | 7 | `restore` | the restore from a snapshot, and from archives |
 //
 // The subcommands, backups, the status page and the cs733 protocol are built on this module. Mounts are not, because
 // the kernel names inodes and not paths.
@@ -40,6 +54,8 @@ mod probe;
 mod queues;
 mod read;
 mod remove;
+#[doc(hidden)]
+pub mod restore;
 mod schedule;
 mod snapshot;
 mod transaction;
@@ -48,28 +64,32 @@ mod view;
 mod watch;
 mod write;
 
-#[doc(inline)]
-pub use crate::fs::FileKind;
 pub use calls::Client;
 pub use connect::ConnectOptions;
-pub(crate) use connect::session_label;
 pub use diff::{Difference, DifferenceKind};
 pub use error::{Error, ErrorKind, Result};
+#[doc(inline)]
+pub use keelfs_fs::FileKind;
 pub use lock::{Lock, LockOptions};
 pub use metadata::{DirEntry, Metadata};
 pub use read::{Contents, Reader};
 pub use schedule::Schedule;
-pub(crate) use snapshot::{Existing, OptionNames};
 pub use snapshot::{FileVersion, RestoreOptions, Snapshot, SnapshotUsage};
 pub use transaction::{Committed, Transaction};
 pub use watch::{Event, EventKind, WatchOptions, Watcher};
 pub use write::WriteOptions;
 
-pub(crate) use calls::own_credentials;
-pub(crate) use connect::{KEYS_VARIABLE, NODES_VARIABLE, keys_directory, load_keys, look_up, nodes_of_environment};
-pub(crate) use expiry::Expiring;
-pub(crate) use modes::NewMode;
-pub(crate) use path::TreePath;
-pub(crate) use probe::{Chosen, ClusterProbe, choose_cluster, no_response};
-pub(crate) use read::ATTEMPTS;
-pub(crate) use remove::remove_entry;
+// For the other crates of keelfs.
+#[doc(hidden)]
+pub use {
+    calls::own_credentials,
+    connect::session_label,
+    connect::{KEYS_VARIABLE, NODES_VARIABLE, keys_directory, load_keys, look_up, nodes_of_environment},
+    expiry::Expiring,
+    modes::NewMode,
+    path::TreePath,
+    probe::{Chosen, ClusterProbe, choose_cluster, no_response},
+    read::ATTEMPTS,
+    remove::remove_entry,
+    snapshot::{Existing, OptionNames},
+};

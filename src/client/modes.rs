@@ -2,13 +2,13 @@
 //! list, which then applies instead.
 
 use super::calls::Client;
-use crate::fs::{AclKind, Ino};
-use crate::proxy::Failure;
+use keelfs_fs::{AclKind, Ino};
+use keelfs_proxy::Failure;
 use rustix::fs::Mode;
 
 /// The mode that a write gives to a file that it creates.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum NewMode {
+pub enum NewMode {
     /// The umask does not apply, as with `install -m`.
     Exact(u32),
     /// The umask applies.
@@ -45,7 +45,7 @@ impl Client {
 /// The umask of this process.
 pub(super) fn own_umask() -> u32 {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
-    let from_proc = crate::proc::field(&status, "Umask:").and_then(|digits| u32::from_str_radix(digits, 8).ok());
+    let from_proc = keelfs_base::proc::field(&status, "Umask:").and_then(|digits| u32::from_str_radix(digits, 8).ok());
     from_proc.unwrap_or_else(|| {
         // umask(2) reads the mask only by setting another one for a moment, which affects the files that other threads
         // create then. So that mask is a strict one, and two such calls must not overlap.

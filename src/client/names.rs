@@ -5,9 +5,9 @@ use super::error::{Error, ErrorKind, Result};
 use super::metadata::{DirEntry, Metadata};
 use super::path::TreePath;
 use super::write::hidden_name;
-use crate::fs::{Command, FileKind, Location, NewNode, Refusal, RenameMode};
-use crate::proxy::{Failure, ask};
 use bytes::Bytes;
+use keelfs_fs::{Command, FileKind, Location, NewNode, Refusal, RenameMode};
+use keelfs_proxy::{Failure, ask};
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -75,7 +75,8 @@ impl Client {
         }
     }
 
-    pub(crate) async fn make_directory(&self, path: &TreePath, mode: u32) -> Result {
+    #[doc(hidden)]
+    pub async fn make_directory(&self, path: &TreePath, mode: u32) -> Result {
         let Location { parent, name } = self.locate(path).await?;
         Ok(self.run(Command::Make { parent, name, node: NewNode::Directory, mode, umask: self.umask }).await?)
     }

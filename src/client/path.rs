@@ -1,8 +1,8 @@
 //! Paths in the tree. They may contain any name that a mount can have, also names that are not UTF-8.
 
 use super::error::{Error, ErrorKind, Result};
-use crate::fs::Name;
-use crate::text::printable;
+use keelfs_base::text::printable;
+use keelfs_fs::Name;
 use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;

@@ -8,10 +8,10 @@
 //! [`ClusterClient`] in this file is the proxy's client, which talks to the nodes, and not the library's client by path.
 
 use super::error::{Error, ErrorKind, Result};
-use crate::net::{Keys, NetError, lineage};
-use crate::proxy::ClusterClient;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use keelfs_net::{Keys, NetError, lineage};
+use keelfs_proxy::ClusterClient;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -6,7 +6,7 @@
 //! The queue is only an optimization: the cluster still compares the version of each write that is sent. If the query
 //! shows another version, the write fails before its command is ever sent, and so has certainly changed nothing.
 
-use crate::fs::{Ino, Location, Name};
+use keelfs_fs::{Ino, Location, Name};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -7,10 +7,10 @@
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
-use crate::fs::{Attributes, FileKind, Ino, Refusal};
-use crate::limits::{BODY_BYTES_MAX, WHOLE_READ_BYTES_MAX};
-use crate::proxy::{Failure, Freshness, Head, InUse};
 use bytes::Bytes;
+use keelfs_base::limits::{BODY_BYTES_MAX, WHOLE_READ_BYTES_MAX};
+use keelfs_fs::{Attributes, FileKind, Ino, Refusal};
+use keelfs_proxy::{Failure, Freshness, Head, InUse};
 use std::fmt;
 use std::path::Path;
 use std::time::Instant;
@@ -122,7 +122,8 @@ impl Client {
 
     /// Begin to read a file that was found at this path, with a first chunk of `first_bytes`. The reader does not keep
     /// the file open, so it fails if the file is removed.
-    pub(crate) async fn open_inode(&self, path: &TreePath, ino: Ino, first_bytes: u32) -> Result<Reader> {
+    #[doc(hidden)]
+    pub async fn open_inode(&self, path: &TreePath, ino: Ino, first_bytes: u32) -> Result<Reader> {
         let (head, first) = self.read_range(ino, 0, first_bytes).await?;
         Ok(Reader { client: self.clone(), path: path.clone(), ino, head, first, offset: 0, _in_use: None })
     }

@@ -6,10 +6,10 @@
 use super::calls::{Client, Pages};
 use super::error::Result;
 use super::path::TreePath;
-use crate::fs::{Command, DirectoryEntry, FileKind, Ino, Location, Name, Refusal};
-use crate::proxy::{Failure, ask};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use keelfs_fs::{Command, DirectoryEntry, FileKind, Ino, Location, Name, Refusal};
+use keelfs_proxy::{Failure, ask};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::path::Path;

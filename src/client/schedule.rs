@@ -3,9 +3,9 @@
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::snapshot::{checked_name, quoted, text};
-use crate::fs::{Shortage, SnapshotCommand};
-use crate::limits::{SCHEDULE_INTERVALS_NS, SCHEDULE_NAME_BYTES_MAX, SNAPSHOTS_MAX};
-use crate::proxy::ask;
+use keelfs_base::limits::{SCHEDULE_INTERVALS_NS, SCHEDULE_NAME_BYTES_MAX, SNAPSHOTS_MAX};
+use keelfs_fs::{Shortage, SnapshotCommand};
+use keelfs_proxy::ask;
 use std::time::Duration;
 
 /// A schedule of snapshots.

@@ -9,16 +9,16 @@ use super::error::{Error, ErrorKind, Result};
 use super::metadata::{DirEntry, Metadata, system_time};
 use super::path::TreePath;
 use super::read::{Contents, Reader};
-use crate::fs::{
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use keelfs_base::limits::{NAME_BYTES_MAX, SNAPSHOTS_MAX};
+use keelfs_base::text::{printable, size};
+use keelfs_fs::{
     Answer, Command, Ino, LogIndex, Name, Refusal, Reply, Shortage, SnapshotCommand, SnapshotEntry, SnapshotSize,
     Verdict, is_snapshot_name,
 };
-use crate::limits::{NAME_BYTES_MAX, SNAPSHOTS_MAX};
-use crate::proxy::Failure;
-use crate::proxy::ask::{self, Ask, Within};
-use crate::text::{printable, size};
-use bytes::Bytes;
-use futures_util::future::try_join_all;
+use keelfs_proxy::Failure;
+use keelfs_proxy::ask::{self, Ask, Within};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -27,9 +27,11 @@ use std::time::SystemTime;
 /// It never changes. Once it is deleted, its methods fail with [`ErrorKind::NotFound`].
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    pub(crate) entry: SnapshotEntry,
+    #[doc(hidden)]
+    pub entry: SnapshotEntry,
     /// A client whose paths begin at the root of the snapshot.
-    pub(crate) client: Client,
+    #[doc(hidden)]
+    pub client: Client,
 }
 
 /// The space that a snapshot takes. It counts the snapshot's data that neither a newer snapshot nor the live tree has.
@@ -62,11 +64,16 @@ pub struct FileVersion {
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct RestoreOptions {
-    pub(crate) to: Option<PathBuf>,
-    pub(crate) replace: bool,
-    pub(crate) missing: bool,
-    pub(crate) force: bool,
-    pub(crate) delete_expiring: bool,
+    #[doc(hidden)]
+    pub to: Option<PathBuf>,
+    #[doc(hidden)]
+    pub replace: bool,
+    #[doc(hidden)]
+    pub missing: bool,
+    #[doc(hidden)]
+    pub force: bool,
+    #[doc(hidden)]
+    pub delete_expiring: bool,
 }
 
 /// What a restore does if something exists at the path to which it restores.
@@ -230,7 +237,8 @@ impl Client {
     }
 
     /// As [`Client::history`], and optionally through symbolic links, which may lead elsewhere in each tree.
-    pub(crate) async fn versions(&self, path: &Path, follows_links: bool) -> Result<Vec<FileVersion>> {
+    #[doc(hidden)]
+    pub async fn versions(&self, path: &Path, follows_links: bool) -> Result<Vec<FileVersion>> {
         TreePath::with(path, "list the versions of", |path| async move {
             let snapshots = self.snapshots().await?;
             let mut lookups: Vec<_> =
@@ -269,7 +277,8 @@ impl Client {
     /// Mounts simulate a directory `.snapshots` that shows the snapshots, unless the tree has a real entry of that
     /// name. A user can create a real one by accident: if a program changes the simulated directory, as with `chmod`,
     /// the mount makes a real directory in its place.
-    pub(crate) async fn hidden_snapshots(&self) -> Option<(String, &'static str)> {
+    #[doc(hidden)]
+    pub async fn hidden_snapshots(&self) -> Option<(String, &'static str)> {
         let path = self.ask(ask::hidden_snapshots()).await.ok()?;
         let advice = "remove it with rmdir. To open snapshots to other users, mount with snapshots=all";
         Some((format!("the empty directory {} hides the snapshots there", printable(&path)), advice))
@@ -278,7 +287,8 @@ impl Client {
     /// A remark for the error that the disks are full: how much deleted data the snapshots keep. `None`: they keep
     /// none, or that is unknown. The remark recommends no snapshot to delete, because the sizes do not tell which
     /// snapshots share the data.
-    pub(crate) async fn space_in_snapshots(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub async fn space_in_snapshots(&self) -> Option<String> {
         let all = self.snapshot_usage().await.ok()?;
         let bytes: u64 = all.iter().map(|usage| usage.disk_bytes).sum();
         (bytes > 0)

@@ -9,12 +9,12 @@ use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::modes::NewMode;
 use super::path::TreePath;
-use crate::fs::{self, Check, Location, LogIndex, Refusal, Reply, Step, path_below};
-use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_STEPS_MAX};
-use crate::proxy::{Failure, Sender};
-use crate::text::printable;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use keelfs_base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_STEPS_MAX};
+use keelfs_base::text::printable;
+use keelfs_fs::{Check, Location, LogIndex, Refusal, Reply, Step, path_below};
+use keelfs_proxy::{Failure, Sender};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -78,7 +78,8 @@ impl Transaction {
         self.write_with_new_mode(path.as_ref(), contents.into(), NewMode::Exact(mode))
     }
 
-    pub(crate) fn write_with_new_mode(self, path: &Path, contents: Vec<u8>, mode: NewMode) -> Transaction {
+    #[doc(hidden)]
+    pub fn write_with_new_mode(self, path: &Path, contents: Vec<u8>, mode: NewMode) -> Transaction {
         self.change(path, Change::Write { contents: contents.into(), mode, is_ephemeral: false })
     }
 
@@ -249,7 +250,7 @@ impl Client {
         let (checks, steps) = tokio::try_join!(checks, steps)?;
 
         // `Proxy::transact` uploads the contents, and then fills in `spares` and the `pieces` of each `Step::Write`.
-        let resolved = fs::Transaction { checks, steps, spares: Vec::new() };
+        let resolved = keelfs_fs::Transaction { checks, steps, spares: Vec::new() };
         let contents = transaction.contents().cloned().collect();
 
         let error = match Box::pin(self.proxy.transact(sender, resolved, contents)).await {

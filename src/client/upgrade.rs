@@ -4,10 +4,10 @@
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind};
-use crate::fs::syntax::FORMAT_HOLD_ATTRIBUTE;
-use crate::fs::{FORMAT, Ino};
-use crate::proxy::ask;
 use futures_util::future::join_all;
+use keelfs_fs::syntax::FORMAT_HOLD_ATTRIBUTE;
+use keelfs_fs::{FORMAT, Ino};
+use keelfs_proxy::ask;
 use std::time::{Duration, Instant};
 
 /// How long the nodes may take to say which formats their releases support.

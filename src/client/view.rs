@@ -9,9 +9,9 @@ use super::error::{Error, ErrorKind, Result};
 use super::metadata::Metadata;
 use super::path::TreePath;
 use super::read::{Contents, check_is_file};
-use crate::fs::Refusal;
-use crate::limits::{BODY_BYTES_MAX, WHOLE_READ_BYTES_MAX};
-use crate::proxy::{Failure, View};
+use keelfs_base::limits::{BODY_BYTES_MAX, WHOLE_READ_BYTES_MAX};
+use keelfs_fs::Refusal;
+use keelfs_proxy::{Failure, View};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -47,11 +47,8 @@ impl Client {
 
     /// As [`Client::read_together`], with the metadata of each file. `follows_links` is for `keelfs txn`, which follows
     /// symbolic links, unlike the library.
-    pub(crate) async fn read_with_metadata(
-        &self,
-        paths: &[&Path],
-        follows_links: bool,
-    ) -> Result<Vec<(Metadata, Contents)>> {
+    #[doc(hidden)]
+    pub async fn read_with_metadata(&self, paths: &[&Path], follows_links: bool) -> Result<Vec<(Metadata, Contents)>> {
         self.at_one_moment(|client, view| async move {
             // Each path gets an `async move` block below, which must capture references, and not the two values.
             let client = &client;

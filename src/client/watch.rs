@@ -8,10 +8,10 @@ use super::calls::{Client, Pages};
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
 use super::view::view_error;
-use crate::fs::{self, Attributes, FileKind, LogIndex, Refusal, SNAPSHOTS_NAME, SessionId};
-use crate::limits::{INITIAL_EVENT_BYTES, INITIAL_EVENTS_BYTES_MAX, PATH_BYTES_MAX};
-use crate::proxy::{Events, Failure, Gap, View};
 use bytes::Bytes;
+use keelfs_base::limits::{INITIAL_EVENT_BYTES, INITIAL_EVENTS_BYTES_MAX, PATH_BYTES_MAX};
+use keelfs_fs::{Attributes, FileKind, LogIndex, Refusal, SNAPSHOTS_NAME, SessionId};
+use keelfs_proxy::{Events, Failure, Gap, View};
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -232,7 +232,29 @@ impl Client {
     }
 }
 
+impl EventKind {
+    /// The word that the command line prints, and the former path after a rename.
+    #[doc(hidden)]
+    pub fn word_and_former_path(&self) -> (&'static str, Option<&PathBuf>) {
+        match self {
+            EventKind::Create => ("create", None),
+            EventKind::Write => ("write", None),
+            EventKind::Close => ("close", None),
+            EventKind::Attributes => ("attributes", None),
+            EventKind::Rename { from } => ("rename", Some(from)),
+            EventKind::Remove => ("remove", None),
+            EventKind::Rescan => ("rescan", None),
+        }
+    }
+}
+
 impl Watcher {
+    /// The event that says that anything at or below `path` may have changed. Such an event has no version, so that is 0.
+    #[doc(hidden)]
+    pub fn rescan(&self, path: &TreePath) -> Event {
+        Event { index: self.index(), kind: EventKind::Rescan, path: path.as_ref().into(), version: 0 }
+    }
+
     /// Wait for the next events. The result has at least one event, and never only a part of the events of a log entry.
     /// A read that begins afterwards sees at least these changes.
     ///
@@ -252,7 +274,8 @@ impl Watcher {
         self.through.0
     }
 
-    pub(crate) fn take_initial(&mut self) -> Vec<Event> {
+    #[doc(hidden)]
+    pub fn take_initial(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.initial)
     }
 
@@ -265,20 +288,20 @@ impl Watcher {
     }
 
     /// Convert an event from a node. Its paths are relative to the watched path, so that path is put in front of them.
-    fn convert(&self, event: fs::Event) -> Event {
+    fn convert(&self, event: keelfs_fs::Event) -> Event {
         // A relative path begins with a slash, or is empty for the watched path itself.
         let whole = |relative: &[u8]| match [&self.wire_path, relative].concat() {
             path if path.is_empty() => PathBuf::from("/"),
             path => OsString::from_vec(path).into(),
         };
         let (kind, version) = match event.kind {
-            fs::EventKind::Create => (EventKind::Create, event.version.0),
-            fs::EventKind::Write => (EventKind::Write, event.version.0),
-            fs::EventKind::Close => (EventKind::Close, event.version.0),
-            fs::EventKind::Attributes => (EventKind::Attributes, event.version.0),
-            fs::EventKind::Rename { from } => (EventKind::Rename { from: whole(&from.path) }, event.version.0),
-            fs::EventKind::Remove => (EventKind::Remove, 0),
-            fs::EventKind::Rescan => (EventKind::Rescan, 0),
+            keelfs_fs::EventKind::Create => (EventKind::Create, event.version.0),
+            keelfs_fs::EventKind::Write => (EventKind::Write, event.version.0),
+            keelfs_fs::EventKind::Close => (EventKind::Close, event.version.0),
+            keelfs_fs::EventKind::Attributes => (EventKind::Attributes, event.version.0),
+            keelfs_fs::EventKind::Rename { from } => (EventKind::Rename { from: whole(&from.path) }, event.version.0),
+            keelfs_fs::EventKind::Remove => (EventKind::Remove, 0),
+            keelfs_fs::EventKind::Rescan => (EventKind::Rescan, 0),
         };
         Event { index: event.index.0, kind, path: whole(&event.site.path), version }
     }

@@ -11,11 +11,11 @@ use super::metadata::Metadata;
 use super::modes::NewMode;
 use super::path::TreePath;
 use super::read::{ATTEMPTS, check_is_file};
-use crate::fs::*;
-use crate::limits::{BODY_BYTES_MAX, FILE_BYTES_MAX, PUT_BYTES_MAX};
-use crate::proxy::Failure;
-use crate::proxy::ask::{self, Copied};
 use bytes::Bytes;
+use keelfs_base::limits::{BODY_BYTES_MAX, FILE_BYTES_MAX, PUT_BYTES_MAX};
+use keelfs_fs::*;
+use keelfs_proxy::Failure;
+use keelfs_proxy::ask::{self, Copied};
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -27,8 +27,6 @@ const OWNERS_BITS: u32 = 0o700;
 /// [`Client::copy`] reads a file of up to this size, and writes it again, which takes one command. For a larger file,
 /// the copy *shares* the data: it gets extents that point to the same bodies. That takes several commands.
 const COPIED_BYTES_MAX: u32 = 64 << 10;
-/// Setuid and setgid.
-const PRIVILEGES: u32 = 0o6000;
 /// The condition that the file does not exist.
 const EXPECT_MISSING: Expected = Expected::Version(LogIndex(0));
 
@@ -60,7 +58,8 @@ impl WriteOptions {
 
     /// Without a `ttl`, give an existing file no expiry but that of its folder for temporary files. Unlike a `ttl` of
     /// zero, this lets a new file inherit the `default-ttl` of its directory.
-    pub(crate) fn reset_expiry(self) -> WriteOptions {
+    #[doc(hidden)]
+    pub fn reset_expiry(self) -> WriteOptions {
         WriteOptions { resets_expiry: true, ..self }
     }
 
@@ -70,7 +69,8 @@ impl WriteOptions {
         self.new_mode(NewMode::Exact(mode))
     }
 
-    pub(crate) fn new_mode(self, mode: NewMode) -> WriteOptions {
+    #[doc(hidden)]
+    pub fn new_mode(self, mode: NewMode) -> WriteOptions {
         WriteOptions { mode: Some(mode), ..self }
     }
 }
@@ -178,7 +178,8 @@ impl Client {
     }
 
     /// Write a content of at most [`PUT_BYTES_MAX`] bytes. Unlike [`Client::write`], this does not copy it in memory.
-    pub(crate) async fn write_small(&self, path: &TreePath, content: Bytes, options: WriteOptions) -> Result<Metadata> {
+    #[doc(hidden)]
+    pub async fn write_small(&self, path: &TreePath, content: Bytes, options: WriteOptions) -> Result<Metadata> {
         self.put(path, NewContent::Read { first: content, rest: &mut tokio::io::empty() }, options).await
     }
 

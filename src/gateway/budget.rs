@@ -9,7 +9,7 @@
 //! budget is used up, a client that holds a permit must keep transferring, or it is disconnected.
 
 use super::clients::IDLE_CROWDED;
-use crate::limits::{BODY_BYTES_MAX, CS733_LARGE_BYTES_MAX, CS733_SMALL_BYTES};
+use keelfs_base::limits::{BODY_BYTES_MAX, CS733_LARGE_BYTES_MAX, CS733_SMALL_BYTES};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;

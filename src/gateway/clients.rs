@@ -6,7 +6,7 @@
 //! out all others for the ten minutes that an idle connection may last. Cost: on a crowded node a client must be ready
 //! to reconnect.
 
-use crate::limits::CS733_IDLE_CROWDED_SECONDS;
+use keelfs_base::limits::CS733_IDLE_CROWDED_SECONDS;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //! written for the file server that keelfs descends from.
 //!
 //! For example, a client sends the two lines `write greeting 5` and `hello`, and gets `OK 42`, where 42 is the new
-//! version of the file. The gateway runs in a node, and turns each request into calls of the [library](crate::client).
-//! Here a *client* is a program that has connected to the gateway. The type [`ClusterClient`] is something else: the library's
+//! version of the file. The gateway runs in a node, and turns each request into calls of the [library](keelfs_client).
+//! Here a *client* is a program that has connected to the gateway. The type [`Client`] is something else: the library's
 //! handle to the cluster, which all connections share.
 //!
 //! | file | what it holds |
@@ -22,7 +22,7 @@
 //!
 //! Deliberately absent:
 //!
-//! * Authentication. The protocol has none, so its port serves only certain [users](crate::net::Users).
+//! * Authentication. The protocol has none, so its port serves only certain [users](keelfs_net::Users).
 //! * Access checks. Whoever is served acts as the node.
 //! * Directories below the root.
 //! * Concurrency within one connection. The requests of one client take effect in the order in which they were sent, so
@@ -31,7 +31,7 @@
 //!
 //! Decision: there may be many clients, mostly idle. So an idle client uses almost no memory. Busy clients are not
 //! refused, but wait: a large content waits for memory, and a command waits while the gateway's session has too many
-//! commands in flight. Every client has time limits (`CS733_*` in [`limits`](crate::limits)).
+//! commands in flight. Every client has time limits (`CS733_*` in [`limits`](keelfs_base::limits)).
 //!
 //! At the limit of connections, a new client replaces the client that has been idle longest. If none has been idle for
 //! some seconds, the new client gets `ERR_INTERNAL` and is disconnected. A failure of one connection, even a panic,
@@ -44,13 +44,13 @@ mod operations;
 mod parser;
 mod responses;
 
-use crate::client::ClusterClient;
-use crate::limits::{CS733_CONNECTIONS_MAX, CS733_OPERATION_SECONDS_MAX, within_open_files};
-use crate::net::Port;
-use crate::proxy::Proxy;
-use crate::telemetry::repeated::Repeated;
 use clients::Clients;
 use connection::Common;
+use keelfs_base::limits::{CS733_CONNECTIONS_MAX, CS733_OPERATION_SECONDS_MAX, within_open_files};
+use keelfs_base::telemetry::repeated::Repeated;
+use keelfs_client::Client;
+use keelfs_net::Port;
+use keelfs_proxy::Proxy;
 use responses::Response;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -89,7 +89,7 @@ pub async fn serve(proxy: Proxy, port: Port, stop: CancellationToken) {
 async fn serve_at_most(connections: usize, proxy: Proxy, port: Port, stop: CancellationToken) {
     let Port { listener, users } = port;
     let common = Common {
-        client: ClusterClient::new(proxy, Duration::from_secs(CS733_OPERATION_SECONDS_MAX)),
+        client: Client::new(proxy, Duration::from_secs(CS733_OPERATION_SECONDS_MAX)),
         budget: Default::default(),
         users,
     };
@@ -131,8 +131,8 @@ async fn refuse(mut socket: TcpStream) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::Users;
-    use crate::proxy::ClusterClient;
+    use keelfs_net::Users;
+    use keelfs_proxy::ClusterClient;
     use std::net::SocketAddr;
     use tokio::io::{AsyncBufReadExt, BufReader};
     use tokio::net::{TcpListener, TcpSocket};

@@ -12,10 +12,10 @@
 
 use super::budget::{Budget, Permit};
 use super::responses::Response;
-use crate::client::{Client, Error, ErrorKind, Reader, Result, TreePath, WriteOptions};
-use crate::fs::{Attributes, FileKind, LogIndex, Name};
-use crate::limits::BODY_BYTES_MAX;
 use bytes::Bytes;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_client::{Client, Error, ErrorKind, Reader, Result, TreePath, WriteOptions};
+use keelfs_fs::{Attributes, FileKind, LogIndex, Name};
 use std::time::{Duration, Instant};
 
 /// One version of a file, which is being sent in response to a `read`.

@@ -22,10 +22,10 @@
 //! Lines end with CRLF. After a line feed without a carriage return the parser does not wait for more, but reports that
 //! it is out of sync: a user who types into `nc` without `-C` gets an error instead of no response.
 
-use crate::fs::{LogIndex, Name};
-use crate::limits::{CS733_LINE_BYTES_MAX, PUT_BYTES_MAX};
 use bytes::buf::Limit;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use keelfs_base::limits::{CS733_LINE_BYTES_MAX, PUT_BYTES_MAX};
+use keelfs_fs::{LogIndex, Name};
 
 const CRLF_BYTES: usize = 2;
 const VERBS: [&[u8]; 4] = [b"read", b"write", b"cas", b"delete"];

@@ -4,8 +4,8 @@
 //! The protocol has only four errors for a request. Three have a specific meaning: a wrong version, a missing file, and
 //! a malformed request. Every other failure becomes the fourth, `ERR_INTERNAL`.
 
-use crate::client::{Error, ErrorKind};
-use crate::fs::LogIndex;
+use keelfs_client::{Error, ErrorKind};
+use keelfs_fs::LogIndex;
 use std::io::Write;
 
 /// A complete response, or the first line of a `CONTENTS` response.
@@ -66,8 +66,8 @@ impl From<Error> for Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::Refusal;
-    use crate::proxy::Failure;
+    use keelfs_fs::Refusal;
+    use keelfs_proxy::Failure;
 
     #[test]
     fn responses_are_the_lines_of_the_protocol() {

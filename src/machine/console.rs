@@ -1,9 +1,10 @@
 //! The standard streams of this process. Standard error takes errors, warnings and, on a terminal, progress.
 
-use crate::machine::error::{Context, ExitResult};
-use crate::telemetry::lines::Lines;
-use crate::text::{printable, size, unicode};
+use crate::error::{Context, ExitError, ExitResult};
+use keelfs_base::telemetry::lines::Lines;
+use keelfs_base::text::{plain, printable, size, unicode};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FileType, Mode, fchmod, fstat};
 use std::io::{ErrorKind, IsTerminal, Write, stderr, stdout};
 use std::time::{Duration, Instant};
 
@@ -110,4 +111,22 @@ impl Drop for Progress {
             let _ = write!(stderr(), "{ERASE_LINE}").and_then(|()| stderr().flush());
         }
     }
+}
+
+/// If standard output is a file, closes that file to other users. Call this before a secret is printed: the shell has
+/// created the file of `keelfs invite >FILE` with the umask, which usually lets everybody read.
+pub fn make_private() -> ExitResult {
+    let file = fstat(stdout()).context(|| "cannot use standard output".into())?;
+    let mode = Mode::from_raw_mode(file.st_mode);
+    let is_regular = FileType::from_raw_mode(file.st_mode) == FileType::RegularFile;
+    if !is_regular || !mode.intersects(Mode::RWXG | Mode::RWXO) {
+        return Ok(());
+    }
+    fchmod(stdout(), mode & Mode::RWXU).map_err(|why| {
+        ExitError::failed(format!(
+            "cannot close the file of standard output to other users: {}; the output is secret, so use a file with \
+             mode 600, or a pipe",
+            plain(&why)
+        ))
+    })
 }

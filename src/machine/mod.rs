@@ -17,9 +17,13 @@
 //! | 5 | `mount` `keys` | mount points, and the process of a mount; the CA and its invitations |
 //! | 6 | `node` `cluster` `turn` | how the machine's node joins and runs; a whole cluster on this machine; when the node may stop |
 //! | 7 | `setup` `remount` `systemd` | procedures that compose the others; what the units of the package run |
+//! | 8 | `backup` `nightly` `check` `doctor` | one archive; the nightly backup; the comparison of the replicas; the checks of this machine |
 
+pub mod backup;
+pub mod check;
 pub mod cluster;
 pub mod console;
+pub mod doctor;
 pub mod error;
 pub mod files;
 pub mod host;
@@ -27,6 +31,7 @@ pub mod keys;
 pub mod lock;
 pub mod mount;
 pub mod mounted_path;
+pub mod nightly;
 pub mod node;
 pub mod process;
 pub mod remote;

@@ -8,11 +8,11 @@
 //! The kernel walks the path, so links, `..` and bind mounts mean what they mean to a shell. A mount may never answer,
 //! so each walk has a time limit.
 
-use crate::client::TreePath;
-use crate::fuse::Origin;
-use crate::fuse::table::MountInfo;
-use crate::limits::XATTR_VALUE_BYTES_MAX;
-use crate::machine::process::within;
+use crate::process::within;
+use keelfs_base::limits::XATTR_VALUE_BYTES_MAX;
+use keelfs_client::TreePath;
+use keelfs_fuse::Origin;
+use keelfs_fuse::table::MountInfo;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Statx, StatxFlags, fgetxattr, getxattr, statx};
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -22,9 +22,12 @@ pub mod health;
 mod label;
 pub mod metrics;
 mod names;
-pub(crate) mod notice;
+pub mod notice;
 pub mod page;
 mod server;
 mod silence;
 
 pub use server::{Options, Server};
+
+/// The version of this build; in the profile `dist` with the commit.
+pub const VERSION: &str = env!("KEELFS_VERSION");

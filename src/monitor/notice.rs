@@ -8,7 +8,7 @@
 //!
 //! A notice is an ordinary session, so all releases can store it, and the notice of a machine that fails expires.
 
-use crate::net::NodeId;
+use keelfs_net::NodeId;
 
 // Other releases read and write these texts too.
 const OF_MOUNTS: &str = "shutdown of mounts";

@@ -5,8 +5,6 @@
 //! no request for [`HEADER_TIME`], and in any case after [`CONNECTION_TIME`].
 
 use super::access::{Access, Password, Refused};
-use crate::limits::{MONITOR_CONNECTIONS_MAX, MONITOR_HEADER_BYTES_MAX, within_open_files};
-use crate::net::Users;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -15,6 +13,8 @@ use axum::response::{IntoResponse, Response};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use keelfs_base::limits::{MONITOR_CONNECTIONS_MAX, MONITOR_HEADER_BYTES_MAX, within_open_files};
+use keelfs_net::Users;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -92,7 +92,7 @@ impl Server {
 
     /// Like [`Server::serve`], with a `page` that shows files. Unless a password protects it, the page is only for
     /// `users`. The `metrics` name no files, and Prometheus has a user of its own.
-    pub(crate) async fn serve_with_page(self, metrics: Router, page: Router, users: Users, stop: CancellationToken) {
+    pub async fn serve_with_page(self, metrics: Router, page: Router, users: Users, stop: CancellationToken) {
         let users = if self.access.relies_on_loopback() { users } else { Users::All };
         let all = metrics.clone().merge(page);
         let check = |stream: &TcpStream| users.check(stream.local_addr()?, stream.peer_addr()?);

@@ -1,8 +1,8 @@
 //! Tells the session of a dead or hanging client from that of an idle one.
 
-use crate::fs::SessionEntry;
-use crate::limits::SESSION_TTL_NS;
-use crate::timing::IDLE_SILENCE_MAX;
+use keelfs_base::limits::SESSION_TTL_NS;
+use keelfs_base::timing::IDLE_SILENCE_MAX;
+use keelfs_fs::SessionEntry;
 use std::time::Duration;
 
 /// Whether the session has gone without a renewal for longer than a live client allows. A client with locks renews its

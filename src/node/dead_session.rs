@@ -9,10 +9,10 @@
 //! original has gone on working. Cost: after a very quick reboot, the locks last for the rest of the lifetime.
 
 use super::expiry::POLL_INTERVAL;
-use crate::fs::{Command, SessionId, State};
-use crate::raft::Replica;
-use crate::raft::pauses::until_next;
-use crate::server::Server;
+use keelfs_fs::{Command, SessionId, State};
+use keelfs_raft::Replica;
+use keelfs_raft::pauses::until_next;
+use keelfs_server::Server;
 use std::time::{Duration, Instant};
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);

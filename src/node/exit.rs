@@ -1,6 +1,9 @@
 //! The exit codes of keelfs processes, and the error that carries one.
 
-use crate::log::StorageError;
+use keelfs_client::ErrorKind;
+use keelfs_log::StorageError;
+use keelfs_net::keys::KeysError;
+use keelfs_proxy::Failure;
 use std::fmt;
 
 /// Exit codes, for scripts and supervisors. A restart does not help after `Usage`, `StorageFailed`, `Damaged` and
@@ -72,6 +75,34 @@ impl ExitError {
     pub fn failed(message: impl Into<String>) -> ExitError {
         ExitError::new(Exit::Failed, message)
     }
+
+    /// The error for a call on `path` that the cluster refused or did not complete.
+    pub fn call(action: &str, path: impl fmt::Display, failure: &Failure) -> ExitError {
+        keelfs_client::Error::call(action, &path, failure).into()
+    }
+}
+
+impl From<keelfs_client::Error> for ExitError {
+    fn from(error: keelfs_client::Error) -> ExitError {
+        let exit = match error.kind() {
+            ErrorKind::NotFound => Exit::NotFound,
+            // Both mean that the condition of a change has failed: the expected version, or the lock of `--if-token`.
+            ErrorKind::VersionMismatch { .. } | ErrorKind::LockLost => Exit::VersionMismatch,
+            ErrorKind::LockBusy => Exit::LockBusy,
+            ErrorKind::HistoryGone { .. } => Exit::HistoryGone,
+            ErrorKind::Unavailable | ErrorKind::Unknown => Exit::Unavailable,
+            ErrorKind::Damaged => Exit::Damaged,
+            _ if error.is_usage() => Exit::Usage,
+            _ => Exit::Failed,
+        };
+        ExitError::new(exit, error.to_string())
+    }
+}
+
+impl From<KeysError> for ExitError {
+    fn from(error: KeysError) -> ExitError {
+        ExitError::failed(error.to_string())
+    }
 }
 
 impl From<&StorageError> for ExitError {
@@ -109,5 +140,29 @@ fn advice(error: &StorageError) -> &'static str {
 impl From<StorageError> for ExitError {
     fn from(error: StorageError) -> ExitError {
         ExitError::from(&error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keelfs_fs::{LogIndex, Refusal};
+
+    #[test]
+    fn a_failure_reports_whether_the_command_was_sent() {
+        let not_sent = ExitError::call("write", "/a", &Failure::NoMajority);
+        let unknown = ExitError::call("write", "/a", &Failure::Unknown);
+        assert_eq!((not_sent.exit, unknown.exit), (Exit::Unavailable, Exit::Unavailable));
+        assert!(not_sent.message.contains("not sent"), "{not_sent}");
+        assert_eq!(unknown.message.matches("unknown").count(), 1, "{unknown}");
+    }
+
+    #[test]
+    fn refusals_have_documented_exit_codes() {
+        let exit = |refusal: Refusal| ExitError::call("cas", "/a", &Failure::Refused(refusal)).exit;
+        assert_eq!(exit(Refusal::VersionMismatch { current: LogIndex(7) }), Exit::VersionMismatch);
+        assert_eq!(exit(Refusal::NoSuchName), Exit::NotFound);
+        assert_eq!(exit(Refusal::IntoItself), Exit::Failed);
+        assert_eq!(exit(Refusal::NotEmpty), Exit::Failed);
     }
 }

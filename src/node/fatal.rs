@@ -9,9 +9,9 @@
 
 use super::diverged;
 use super::exit::{Exit, ExitError};
-use crate::log::Log;
-use crate::raft::{Replica, ReplicaFailure};
 use futures_util::FutureExt;
+use keelfs_log::Log;
+use keelfs_raft::{Replica, ReplicaFailure};
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl Fatal {
                 ReplicaFailure::Storage(error) => ExitError::from(&*error),
                 ReplicaFailure::Diverged(why) => {
                     // Writing the mark blocks this thread, so `compute` moves the node's other tasks to another thread.
-                    crate::raft::compute(|| diverged::mark(&data, &why));
+                    keelfs_raft::compute(|| diverged::mark(&data, &why));
                     ExitError::new(Exit::Damaged, diverged::message(&data, &why))
                 }
                 ReplicaFailure::Raft(why) => ExitError::failed(format!("raft has ended: {why}")),

@@ -1,5 +1,5 @@
 //! Lets every node learn which certificates are revoked. Each node keeps that knowledge in its own
-//! [ledger](crate::net::keys::Ledger). The task in this file adds the records of the other members to that ledger, and
+//! [ledger](keelfs_net::keys::Ledger). The task in this file adds the records of the other members to that ledger, and
 //! saves it on disk.
 //!
 //! A revocation must reach every node, also without a majority, so the ledger is not part of the replicated state.
@@ -12,13 +12,13 @@
 
 use super::exit::ExitError;
 use super::identity::DataDirectory;
-use crate::net::gossip::{self, GossipError};
-use crate::net::keys::{Entry, LedgerPart};
-use crate::net::{Identity, Keys, Link, NodeAddress, NodeId, Purpose, Resolver, Start};
-use crate::raft::Replica;
-use crate::raft::pauses::until_next;
-use crate::telemetry::repeated::Repeated;
 use futures_util::future::join_all;
+use keelfs_base::telemetry::repeated::Repeated;
+use keelfs_net::gossip::{self, GossipError};
+use keelfs_net::keys::{Entry, LedgerPart};
+use keelfs_net::{Identity, Keys, Link, NodeAddress, NodeId, Purpose, Resolver, Start};
+use keelfs_raft::Replica;
+use keelfs_raft::pauses::until_next;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

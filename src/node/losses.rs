@@ -3,10 +3,10 @@
 //! Such a mount confirms changes before the cluster has them, so they are lost if its machine fails. The mount's own
 //! messages may then be gone too. But the state records each such loss, and this task reports the new records.
 
-use crate::fs::Loss;
-use crate::monitor::health::LossReport;
-use crate::raft::Replica;
-use crate::raft::pauses::until_next;
+use keelfs_fs::Loss;
+use keelfs_monitor::health::LossReport;
+use keelfs_raft::Replica;
+use keelfs_raft::pauses::until_next;
 use std::time::{Duration, Instant, SystemTime};
 use tokio_util::sync::CancellationToken;
 

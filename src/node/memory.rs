@@ -5,10 +5,10 @@
 //! an allocation fails, [`Allocator`] prints how much memory the node needs. Often only the warning appears, because by
 //! default Linux lets allocations succeed, and kills the process later.
 
-use crate::fs::{Answer, Query, State};
-use crate::proc;
-use crate::raft::Replica;
-use crate::text::size;
+use keelfs_base::proc;
+use keelfs_base::text::size;
+use keelfs_fs::{Answer, Query, State};
+use keelfs_raft::Replica;
 use rustix::process::{Resource, getrlimit};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::fmt;
@@ -181,7 +181,7 @@ pub fn machine() -> Option<Limit> {
 /// The limit of the control group, which systemd sets. Without a limit, `memory.max` holds the word `max`, which gives
 /// `None`. Only the resident memory of this process counts as used; `status` is the text of `/proc/self/status`.
 fn control_group(status: &str) -> Option<Limit> {
-    let path = crate::cgroup::of(std::process::id())?;
+    let path = keelfs_base::cgroup::of(std::process::id())?;
     let bytes = read_to_string(format!("/sys/fs/cgroup{path}/memory.max")).ok()?.trim().parse().ok()?;
     Some(Limit { what: "control group, MemoryMax=", used: field_bytes(status, "VmRSS:")?, bytes })
 }

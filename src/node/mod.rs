@@ -41,28 +41,24 @@ pub mod signals;
 pub mod snapshots;
 mod storage;
 mod superseded;
-pub(crate) mod witness;
+pub mod witness;
 
-#[doc(hidden)]
-pub use crate::server::Dispatch;
 pub use exit::{Exit, ExitError};
-#[doc(hidden)]
-pub use expiry as upkeep;
 pub use identity::{DataDirectory, InitOptions};
 pub use options::NodeOptions;
 
-use crate::fs::SessionId;
-use crate::gateway;
-use crate::log::{DirectoryLock, Log};
-use crate::monitor::metrics::{self, NodeMetrics};
-use crate::monitor::{self, page};
-use crate::net::{Identity, Keys, Port, Role, Start};
-use crate::proxy::{ClusterClient, NodeStatus, Proxy};
-use crate::raft::{self, Replica, Rewriting};
-use crate::server::Server;
 use crashes::Crashes;
 use fatal::Fatal;
 use futures_util::future::join_all;
+use keelfs_fs::SessionId;
+use keelfs_log::{DirectoryLock, Log};
+use keelfs_monitor::VERSION;
+use keelfs_monitor::metrics::{self, NodeMetrics};
+use keelfs_monitor::page;
+use keelfs_net::{Identity, Keys, Port, Role, Start};
+use keelfs_proxy::{ClusterClient, NodeStatus, Proxy};
+use keelfs_raft::{Replica, Rewriting};
+use keelfs_server::{Dispatch, Server};
 use members::ask_peers;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use signals::Signals;
@@ -77,8 +73,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-/// The version of this build; in the profile `dist` with the commit.
-pub const VERSION: &str = env!("KEELFS_VERSION");
 /// The limit of open files below which a node warns. It suffices for 5,000 clients, half of the most that a node
 /// accepts.
 pub const OPEN_FILES_WANTED: u64 = 20_000;
@@ -97,7 +91,7 @@ pub struct Claim {
     address: SocketAddr,
     listener: TcpListener,
     cs733: Option<TcpListener>,
-    metrics: Option<monitor::Server>,
+    metrics: Option<keelfs_monitor::Server>,
     /// When the node defragments files.
     rewriting: Rewriting,
     /// Becomes the token of the same name in [`Node`].
@@ -145,7 +139,7 @@ impl Claim {
             tracing::warn!("{CS733_WARNING}");
         }
         let metrics = match &options.metrics {
-            Some(metrics) => Some(monitor::Server::bind(metrics).await.map_err(ExitError::setup)?),
+            Some(metrics) => Some(keelfs_monitor::Server::bind(metrics).await.map_err(ExitError::setup)?),
             None => None,
         };
         let rewriting = Rewriting::default();
@@ -161,7 +155,7 @@ impl Claim {
     /// Keep the directory locked until the process ends. The threads that write the log and Raft snapshots outlive the
     /// [`Node`], and no other process may use the directory while they write.
     #[expect(clippy::mem_forget, reason = "the kernel releases the lock after the last thread")]
-    pub(crate) fn lock_until_exit(&self) {
+    pub fn lock_until_exit(&self) {
         std::mem::forget(self.lock.clone());
     }
 
@@ -315,7 +309,12 @@ impl Node {
 
     /// Serve the metrics and the status page, if there is an `http_server`. They also answer while the node waits for
     /// its cluster. Changes of the leader are counted in any case, because clients can ask for the metrics too.
-    fn start_monitor(&mut self, metrics: NodeMetrics, http_server: Option<monitor::Server>, options: &NodeOptions) {
+    fn start_monitor(
+        &mut self,
+        metrics: NodeMetrics,
+        http_server: Option<keelfs_monitor::Server>,
+        options: &NodeOptions,
+    ) {
         let stop = self.stop_front_ends.clone();
         self.tasks.spawn(metrics.clone().count_leaders(stop.clone()));
         if let Some(http_server) = http_server {
@@ -339,13 +338,13 @@ impl Node {
     fn start_gateway(&mut self, cs733: Option<Port>) {
         if let Some(port) = cs733 {
             let proxy = self.proxy("cs733");
-            let serving = gateway::serve(proxy, port, self.stop_front_ends.clone());
+            let serving = keelfs_gateway::serve(proxy, port, self.stop_front_ends.clone());
             self.spawn_essential("the cs733 listener", &self.stop_front_ends, serving);
         }
     }
 
     /// The mount with this session has died. So the cluster need not give it time to reconnect after an outage.
-    pub(crate) fn end_dead_session(&self, session: SessionId) {
+    pub fn end_dead_session(&self, session: SessionId) {
         let ending = dead_session::end_when_needed(self.server.clone(), self.replica.clone(), session);
         self.tasks.spawn(self.stop_front_ends.clone().run_until_cancelled_owned(ending));
     }
@@ -495,7 +494,7 @@ async fn open_log_of_start(
 async fn open_log(directory: &DataDirectory, own: Identity) -> Result<Log, ExitError> {
     let path = directory.log();
     let members = directory.members.clone();
-    let open = move || Log::open_with_peers(&path, &|range| raft::supply(&own, &members, range));
+    let open = move || Log::open_with_peers(&path, &|range| keelfs_raft::supply(&own, &members, range));
     match tokio::task::spawn_blocking(open).await {
         Ok(opened) => Ok(opened?),
         Err(e) => Err(ExitError::failed(format!("cannot open the log: {e}"))),
@@ -511,7 +510,7 @@ fn with_exit_code(error: &anyhow::Error, what: &str) -> ExitError {
 }
 
 /// The storage error that this error is, or that it wraps as an IO error.
-fn storage_error<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e crate::log::StorageError> {
+fn storage_error<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e keelfs_log::StorageError> {
     let inner = error.downcast_ref::<std::io::Error>().and_then(|io| io.get_ref());
     error.downcast_ref().or_else(|| inner?.downcast_ref())
 }

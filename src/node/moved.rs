@@ -8,12 +8,12 @@
 //! its new address, with [`new_address`].
 
 use super::identity::DataDirectory;
-use crate::net::{Identity, Keys, NodeAddress, Port, Users};
-use crate::proxy::ClusterClient;
-use crate::raft::Replica;
-use crate::raft::pauses::until_next;
-use crate::server::Dispatch;
 use futures_util::future::join_all;
+use keelfs_net::{Identity, Keys, NodeAddress, Port, Users};
+use keelfs_proxy::ClusterClient;
+use keelfs_raft::Replica;
+use keelfs_raft::pauses::until_next;
+use keelfs_server::Dispatch;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -92,7 +92,7 @@ impl AddressWatcher {
         // without a certificate accepts any caller. So such a node does that only if its name has no IPv4 address.
         let has_certificate = self.own.keys.is_some();
         let with_ipv6 = node_address.needs_ipv6(has_certificate).await;
-        let listener = crate::net::listen(address, with_ipv6).await.map_err(|why| why.to_string())?;
+        let listener = keelfs_net::listen(address, with_ipv6).await.map_err(|why| why.to_string())?;
         self.listening.push(address);
         Ok(listener)
     }

@@ -1,8 +1,7 @@
 //! What the operator chooses for one run of a node. The node's identity and members are in its data directory.
 
-use crate::monitor;
-use crate::net::{Keys, Users};
-use crate::raft::{Timing, Tuning};
+use keelfs_net::{Keys, Users};
+use keelfs_raft::{Timing, Tuning};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -24,7 +23,7 @@ pub struct NodeOptions {
     /// How fast the scrub reads; 0 disables it.
     pub scrub_bytes_per_second: u64,
     /// Serve metrics here.
-    pub metrics: Option<monitor::Options>,
+    pub metrics: Option<keelfs_monitor::Options>,
 }
 
 impl NodeOptions {

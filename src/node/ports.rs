@@ -8,7 +8,7 @@ use super::exit::ExitError;
 use super::identity::DataDirectory;
 use super::moved;
 use super::options::NodeOptions;
-use crate::net::NodeAddress;
+use keelfs_net::NodeAddress;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use tokio::net::TcpListener;
@@ -79,7 +79,7 @@ pub(super) async fn bind(
     purpose: &str,
     directory: &DataDirectory,
 ) -> Result<TcpListener, ExitError> {
-    crate::net::listen(address, with_ipv6).await.map_err(|error| {
+    keelfs_net::listen(address, with_ipv6).await.map_err(|error| {
         let advice = match error.kind() {
             ErrorKind::AddrInUse => "; `ss -ltnp` shows the program that uses this port",
             _ => "",

@@ -5,7 +5,7 @@
 //! disk too. The same holds for the file `incarnation`, which each start rewrites. So the node keeps the *reserve*, a
 //! file that it deletes to make room. A background task creates the reserve again as soon as there is space.
 
-use crate::log::is_full;
+use keelfs_log::is_full;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::Path;
@@ -26,7 +26,7 @@ pub(super) fn fill_reserve(data: &Path) {
         return;
     }
     // In a debug build, this reports a caller that would block the thread of the tasks.
-    crate::telemetry::stalls::before_disk();
+    keelfs_base::telemetry::stalls::before_disk();
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(&reserve);
     let filled = file.and_then(|mut file| {
         file.write_all(&vec![0xff; RESERVE_BYTES as usize])?;
@@ -50,7 +50,7 @@ pub(super) fn write_mark(data: &Path, name: &str, why: &str) {
     let write = || {
         let mut file = std::fs::File::create(&path)?;
         // The name alone makes a start fail, so it is made durable first, in case the content cannot be written.
-        crate::durable::sync_name(&path)?;
+        keelfs_base::durable::sync_name(&path)?;
         file.write_all(why.as_bytes())?;
         file.sync_all()
     };
@@ -62,7 +62,7 @@ pub(super) fn write_mark(data: &Path, name: &str, why: &str) {
 /// Delete the reserve, to free its space. Fails if there is no reserve.
 pub(super) fn release_reserve(data: &Path) -> std::io::Result<()> {
     std::fs::remove_file(data.join(RESERVE))?;
-    crate::durable::sync_name(&data.join(RESERVE))
+    keelfs_base::durable::sync_name(&data.join(RESERVE))
 }
 
 /// Call `write` up to [`TRIES`] times while it finds the disk full, and delete the reserve before each retry.

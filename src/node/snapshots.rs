@@ -3,10 +3,10 @@
 //! The state machine has no clock. So the leader checks four times a second, and proposes a snapshot for each schedule
 //! that is due.
 
-use crate::fs::{ClusterTime, Command, Name, Request, SnapshotCommand, Verdict};
-use crate::raft::Replica;
-use crate::raft::pauses::until_next;
 use bytes::Bytes;
+use keelfs_fs::{ClusterTime, Command, Name, Request, SnapshotCommand, Verdict};
+use keelfs_raft::Replica;
+use keelfs_raft::pauses::until_next;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;

@@ -6,11 +6,11 @@
 //! regularly, and whenever somebody asks for its metrics. The check writes nothing.
 
 use super::identity::DataDirectory;
-use crate::log::Log;
-use crate::log::disk::lacks_inodes;
-use crate::monitor::metrics::StorageFault;
-use crate::raft::pauses::until_next;
-use crate::text::plain;
+use keelfs_base::text::plain;
+use keelfs_log::Log;
+use keelfs_log::disk::lacks_inodes;
+use keelfs_monitor::metrics::StorageFault;
+use keelfs_raft::pauses::until_next;
 use parking_lot::Mutex;
 use rustix::fs::{Access, StatVfs, access, statvfs};
 use std::sync::Arc;

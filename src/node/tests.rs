@@ -1,12 +1,12 @@
 //! Three nodes in this process, with real logs, real Raft and connections over loopback; no mounts.
 
 use super::*;
-use crate::fs::{Answer, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, Query, Refusal, Reply};
-use crate::log::disk::damage::damage_bytes;
-use crate::net::{NodeAddress, NodeId};
-use crate::proxy::Failure;
-use crate::raft::Timing;
 use bytes::Bytes;
+use keelfs_fs::{Answer, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, Query, Refusal, Reply};
+use keelfs_log::disk::damage::damage_bytes;
+use keelfs_net::{NodeAddress, NodeId};
+use keelfs_proxy::Failure;
+use keelfs_raft::Timing;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
@@ -229,7 +229,7 @@ async fn damaged_bytes_are_served_from_a_peer_and_repaired() {
     let mut alone = two.proxy("alone");
     let head = Query::Lookup { parent: Ino::ROOT, name: Name::new(b"file").unwrap() };
     let Ok(Answer::Attributes(attributes)) = alone.peek(head, later()).await else { panic!("it is in the state") };
-    let nearest = crate::proxy::Freshness::Nearest;
+    let nearest = keelfs_proxy::Freshness::Nearest;
     let length = body.len() as u32;
     while two.replica.read_body(attributes.version, 0, length).await.is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -256,7 +256,7 @@ async fn starts_that_would_harm_the_cluster_are_refused() {
     assert!(second.exit == Exit::InUse && second.message.contains(&std::process::id().to_string()), "{second}");
     let open = NodeOptions { listen: Some(([0, 0, 0, 0], 0).into()), ..options(&data(3)) };
     assert!(Node::start(open).await.err().unwrap().message.contains("--insecure-no-tls"));
-    let metrics = monitor::Options { address: ([0, 0, 0, 0], 0).into(), password: None, trusted: false };
+    let metrics = keelfs_monitor::Options { address: ([0, 0, 0, 0], 0).into(), password: None, trusted: false };
     let open = NodeOptions { metrics: Some(metrics), ..options(&data(3)) };
     assert!(Node::start(open).await.err().unwrap().message.contains("no password"));
     // Node 1 founded the cluster. Its disk is lost, and it is initialised again with the same node id.

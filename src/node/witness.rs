@@ -13,5 +13,5 @@ pub fn is_marked(data: &Path) -> bool {
 }
 
 pub(super) fn mark(data: &Path) -> io::Result<()> {
-    crate::durable::replace(&data.join(FILE), b"", 0o600)
+    keelfs_base::durable::replace(&data.join(FILE), b"", 0o600)
 }

@@ -2,7 +2,7 @@
 
 use crate::disk::{Disk, Kind};
 use crate::host::{self, Network, address, until};
-use keelfs::proxy::{ClusterClient, NodeStatus};
+use keelfs_proxy::{ClusterClient, NodeStatus};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fs::{self, OpenOptions};

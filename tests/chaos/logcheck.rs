@@ -18,7 +18,7 @@ use std::process::Command;
 /// Bytes of each body that are checked: the value of a register, or the number of an appended record.
 const BODY_BYTES: usize = 32;
 /// How long a session lives after its last request, in cluster time.
-const SESSION_TTL_NS: u64 = keelfs::limits::SESSION_TTL_NS;
+const SESSION_TTL_NS: u64 = keelfs_base::limits::SESSION_TTL_NS;
 /// Values of registers are at least this, because the clients' numbers begin at 100.
 const VALUE_MIN: u64 = 100 << 32;
 

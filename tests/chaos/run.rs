@@ -502,7 +502,7 @@ fn check_logs(cluster: &Cluster, agreed: u64, history: &History, report: &mut Re
     for node in 1..=cluster.size() {
         let path = cluster.setup.directory.join(format!("node{node}.log"));
         let lines = fs::read_to_string(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
-        let stall = lines.lines().find(|line| line.contains(keelfs::telemetry::stalls::REPORT));
+        let stall = lines.lines().find(|line| line.contains(keelfs_base::telemetry::stalls::REPORT));
         report.violations.extend(stall.map(|line| format!("node {node}: {line}")));
         logs.push((node, logcheck::print(&cluster.setup.binary, &cluster.data(node))?));
     }

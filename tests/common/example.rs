@@ -3,7 +3,7 @@
 /// Run an example with a client of an empty tree.
 fn run(example: impl AsyncFnOnce(keelfs::client::Client) -> keelfs::client::Result) {
     use keelfs::client::Client;
-    use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
+    use keelfs_node::{DataDirectory, InitOptions, Node, NodeOptions};
 
     mod ports {
         include!("ports.rs");

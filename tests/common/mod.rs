@@ -366,7 +366,7 @@ fn stalls_in(directory: &Path) -> Vec<String> {
     let is_emulated = std::env::var_os("KEELFS_EMULATED").is_some();
     let is_brief = |report: &str| report.lines().next().is_some_and(|line| line.ends_with("ms without a break"));
     let first = |log: String| {
-        let mut reports = log.match_indices(keelfs::telemetry::stalls::REPORT).map(|(at, _)| &log[at..]);
+        let mut reports = log.match_indices(keelfs_base::telemetry::stalls::REPORT).map(|(at, _)| &log[at..]);
         reports.find(|report| !(is_emulated && is_brief(report))).map(|report| format!("{report:.1500}"))
     };
     logs.filter_map(first).collect()

@@ -3,9 +3,9 @@
 use crate::common::cs733::Client;
 use crate::common::random::{Choose, Rng};
 use crate::common::{PATIENCE, free_address, machine};
-use keelfs::net::NetError;
-use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
-use keelfs::raft::Timing;
+use keelfs_net::NetError;
+use keelfs_node::{DataDirectory, InitOptions, Node, NodeOptions};
+use keelfs_raft::Timing;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -127,7 +127,7 @@ fn a_client_that_has_finished_sending_gets_its_responses() {
 fn a_cs733_port_and_a_port_without_a_listener_give_different_errors() {
     let node = TestNode::start();
     let status_error = |address| {
-        let client = keelfs::proxy::ClusterClient::new(vec![address], uuid::Uuid::nil()).expect("a client");
+        let client = keelfs_proxy::ClusterClient::new(vec![address], uuid::Uuid::nil()).expect("a client");
         let status = client.status_of(address, Instant::now() + Duration::from_secs(30));
         node.runtime.block_on(status).expect_err("no node listens there")
     };

@@ -9,9 +9,9 @@ use crate::nemesis::used;
 use crate::node::{self, Node};
 use crate::os;
 use bytes::Bytes;
-use keelfs::fs::{Attributes, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, NewNode};
-use keelfs::net::NodeId;
-use keelfs::proxy::{Failure, Freshness, Proxy, ask};
+use keelfs_fs::{Attributes, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, NewNode};
+use keelfs_net::NodeId;
+use keelfs_proxy::{Failure, Freshness, Proxy, ask};
 use std::time::Duration;
 use tokio::time::sleep;
 

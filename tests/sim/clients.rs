@@ -9,11 +9,11 @@ use crate::network::TICK_MS;
 use crate::os::{self, Rng};
 use crate::{coordinators, lockers, watchers};
 use bytes::Bytes;
-use keelfs::fs::{
+use keelfs_fs::{
     Answer, Attributes, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, NewNode, Query, Refusal,
     Reply,
 };
-use keelfs::proxy::{Failure, Freshness, Proxy};
+use keelfs_proxy::{Failure, Freshness, Proxy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;

@@ -5,9 +5,9 @@ use crate::clients::GRAIN_MS;
 use crate::history::{HeldLock, History, Watch};
 use crate::lockers::FILES;
 use crate::os::{self, Rng};
-use keelfs::client::{Client, ErrorKind, LockOptions, Transaction, WatchOptions};
-use keelfs::fs::{LockOwner, LockRange};
-use keelfs::proxy::Proxy;
+use keelfs_client::{Client, ErrorKind, LockOptions, Transaction, WatchOptions};
+use keelfs_fs::{LockOwner, LockRange};
+use keelfs_proxy::Proxy;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 

@@ -3,8 +3,8 @@
 
 use crate::os::Rng;
 use bytes::Bytes;
-use keelfs::fs::{AttributeChanges, Command, Credentials, Ino};
-use keelfs::proxy::{Failure, Proxy};
+use keelfs_fs::{AttributeChanges, Command, Credentials, Ino};
+use keelfs_proxy::{Failure, Proxy};
 use std::ops::Range;
 use std::time::Instant;
 

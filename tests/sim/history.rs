@@ -8,7 +8,7 @@ use crate::linearizability::register;
 use crate::network::TICK_MS;
 use crate::os;
 use crate::trace::Trace;
-use keelfs::fs::{Ino, LockOwner, LockRange, LogIndex, SessionId};
+use keelfs_fs::{Ino, LockOwner, LockRange, LogIndex, SessionId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -151,7 +151,7 @@ pub struct HeldLock {
 pub struct Watch {
     pub after: u64,
     pub through: u64,
-    pub events: Vec<keelfs::client::Event>,
+    pub events: Vec<keelfs_client::Event>,
 }
 
 /// A file that must expire between two times.

@@ -4,9 +4,9 @@ use crate::clients::name;
 use crate::history::History;
 use crate::os::{self, Rng};
 use bytes::Bytes;
-use keelfs::client::{Client, ErrorKind, RestoreOptions, Result};
-use keelfs::fs::{Command, Credentials, SnapshotCommand, Verdict};
-use keelfs::proxy::Proxy;
+use keelfs_client::{Client, ErrorKind, RestoreOptions, Result};
+use keelfs_fs::{Command, Credentials, SnapshotCommand, Verdict};
+use keelfs_proxy::Proxy;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 

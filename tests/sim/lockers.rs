@@ -9,12 +9,12 @@ use crate::history::{HeldLock, History};
 use crate::network::TICK_MS;
 use crate::os::{self, Rng};
 use bytes::Bytes;
-use keelfs::fs::{
+use keelfs_base::limits::SESSION_TTL_NS;
+use keelfs_fs::{
     Answer, Command, Credentials, Expected, ExpiryChange, Ino, LockMode, LockOwner, LockRange, LockStatus, LogIndex,
     Query, Refusal, Reply, SessionId,
 };
-use keelfs::limits::SESSION_TTL_NS;
-use keelfs::proxy::{Failure, Proxy};
+use keelfs_proxy::{Failure, Proxy};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;

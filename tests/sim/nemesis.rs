@@ -11,10 +11,10 @@ use crate::network::{Host, Impairment, Network, TICK_MS};
 use crate::node::{self, Machine, Node, NodeState};
 use crate::operator::{Order, Orders};
 use crate::os::{self, Rng};
-use keelfs::log::disk::Disk;
-use keelfs::log::simulated::{Fired, SimulatedDisk, Survival};
-use keelfs::net::NodeId;
-use keelfs::raft::NodeKind;
+use keelfs_log::disk::Disk;
+use keelfs_log::simulated::{Fired, SimulatedDisk, Survival};
+use keelfs_net::NodeId;
+use keelfs_raft::NodeKind;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// No faults happen in the first seconds, in which the cluster is founded.

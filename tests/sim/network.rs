@@ -8,7 +8,7 @@ use crate::os::{self, Rng};
 use crate::trace::Trace;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, poll_fn};
-use keelfs::net::{Dialer, Listener, Wire};
+use keelfs_net::{Dialer, Listener, Wire};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};

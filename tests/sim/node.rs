@@ -9,13 +9,12 @@ use crate::network::{self, Host, Network};
 use crate::os::{self, Rng};
 use crate::world::liveness;
 use bytes::Bytes;
-use keelfs::log::simulated::{Fired, SimulatedDisk, Survival};
-use keelfs::log::{Log, Options, StorageError, Threading};
-use keelfs::net::{self, Identity, NodeId, Rejection, Server};
-use keelfs::node::{Dispatch, expiry, members, snapshots};
-use keelfs::proxy::{ClusterClient, NodeStatus};
-use keelfs::raft::{Replica, ReplicaFailure, Rewriting, Timing, Tuning};
-use keelfs::server;
+use keelfs_log::simulated::{Fired, SimulatedDisk, Survival};
+use keelfs_log::{Log, Options, StorageError, Threading};
+use keelfs_net::{Identity, NodeId, Rejection, Server};
+use keelfs_node::{expiry, members, snapshots};
+use keelfs_proxy::{ClusterClient, NodeStatus};
+use keelfs_raft::{Replica, ReplicaFailure, Rewriting, Timing, Tuning};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -411,9 +410,9 @@ impl Node {
         process.machine.within(network, self.wall_offset_ms, || drop(tokio::spawn(campaign(replica))));
     }
 
-    fn process_start(&self, log: &Log) -> net::Start {
+    fn process_start(&self, log: &Log) -> keelfs_net::Start {
         let (instance, run) = (uuid::Uuid::from_u128(self.host.into()), self.incarnation);
-        net::Start { instance, incarnation: self.incarnation, run, log_end: log.highest_index() }
+        keelfs_net::Start { instance, incarnation: self.incarnation, run, log_end: log.highest_index() }
     }
 
     /// Let the process run for one tick, then let the disk execute a batch if it is not busy. `true` if it did, so that
@@ -497,7 +496,7 @@ impl Start {
             }
         };
         let status = status_of(self.own.clone(), self.host, replica.clone());
-        let server = server::Server::new(replica.clone(), self.own.clone(), status);
+        let server = keelfs_server::Server::new(replica.clone(), self.own.clone(), status);
         let stop = CancellationToken::new();
         let dispatch = Arc::new(Dispatch::new(replica.clone(), server.clone()));
         tokio::spawn(Server::run(self.network.listen(self.host), self.own.clone(), dispatch, stop.clone()));

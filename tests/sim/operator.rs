@@ -6,9 +6,9 @@
 
 use crate::network;
 use crate::node::{FIRST_NEWCOMER, NEWCOMERS_MAX};
-use keelfs::net::NodeId;
-use keelfs::proxy::ClusterClient;
-use keelfs::raft::{MemberChange, MemberChanged, NodeKind, Roster, TargetRole};
+use keelfs_net::NodeId;
+use keelfs_proxy::ClusterClient;
+use keelfs_raft::{MemberChange, MemberChanged, NodeKind, Roster, TargetRole};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;

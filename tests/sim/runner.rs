@@ -2,7 +2,7 @@
 
 use crate::report::{self, Sum};
 use crate::world::{Outcome, liveness};
-use keelfs::bugs::Bug;
+use keelfs_base::bugs::Bug;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::{Command, ExitCode, Stdio};

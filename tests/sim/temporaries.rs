@@ -5,11 +5,11 @@ use crate::borrowers::{ensure, find, make, name, soon};
 use crate::history::History;
 use crate::os::{self, Rng};
 use bytes::Bytes;
-use keelfs::fs::{
+use keelfs_fs::{
     AttributeChanges, Attributes, Command, Credentials, Ino, Location, LockMode, LockOwner, LockRange, NewNode,
     Refusal, RenameMode, Reply, TimeChange,
 };
-use keelfs::proxy::{Failure, Proxy, ask};
+use keelfs_proxy::{Failure, Proxy, ask};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 

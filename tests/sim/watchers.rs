@@ -8,8 +8,8 @@ use crate::clients::name;
 use crate::history::{History, WATCHED};
 use crate::network::Host;
 use crate::os::{self, Rng};
-use keelfs::fs::{Answer, Ino, Query, Refusal};
-use keelfs::proxy::{Failure, Proxy};
+use keelfs_fs::{Answer, Ino, Query, Refusal};
+use keelfs_proxy::{Failure, Proxy};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 

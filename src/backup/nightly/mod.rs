@@ -20,8 +20,8 @@ pub use pruning::Pruning;
 
 use super::series::{Archive, Series, start_of};
 use super::verify::{Progress, check_chain};
-use crate::client::{Error, Result};
-use crate::net::lineage;
+use keelfs_client::{Error, Result};
+use keelfs_net::lineage;
 use record::Records;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -30,7 +30,7 @@ use uuid::Uuid;
 /// The tree that is to be saved.
 pub struct Subject {
     pub cluster: Uuid,
-    /// The directory that is saved, in the form of [`Start::path`](crate::archive::Start::path).
+    /// The directory that is saved, in the form of [`Start::path`](keelfs_archive::Start::path).
     pub path: String,
     /// What the cluster has recorded of each machine's nightly backup, such as the name of its last archive.
     pub records: Records,

@@ -4,8 +4,8 @@
 //! and are the same on all machines that use the directory.
 
 use super::super::series::failed;
-use crate::client::Result;
-use crate::durable;
+use keelfs_base::durable;
+use keelfs_client::Result;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -38,16 +38,16 @@ struct StoredPlan {
 }
 
 impl Plan {
-    pub(crate) const INCREMENTS_MAX: u32 = 500;
+    pub const INCREMENTS_MAX: u32 = 500;
 
     /// The plan for flags that were never given.
-    pub(crate) fn default_for(directory: &Path) -> Plan {
+    pub fn default_for(directory: &Path) -> Plan {
         Plan { directory: directory.into(), keep: 4, increments: 6, every_seconds: 24 * 3600 }
     }
 
     /// The plan that is stored in a directory of backups. `None`: the directory is new, or only releases up to 0.11.0
     /// have used it.
-    pub(crate) fn stored_in(directory: &Path) -> Result<Option<Plan>> {
+    pub fn stored_in(directory: &Path) -> Result<Option<Plan>> {
         let file = directory.join(PLAN_FILE);
         let bytes = match std::fs::read(&file) {
             Err(why) if why.kind() == ErrorKind::NotFound => return Ok(None),
@@ -60,12 +60,12 @@ impl Plan {
     }
 
     /// Where this plan is stored.
-    pub(crate) fn file(&self) -> PathBuf {
+    pub fn file(&self) -> PathBuf {
         self.directory.join(PLAN_FILE)
     }
 
     /// Store this plan in its directory.
-    pub(crate) fn store(&self) -> Result {
+    pub fn store(&self) -> Result {
         let file = self.file();
         let Plan { keep, increments, every_seconds, .. } = *self;
         let values = toml::to_string(&StoredPlan { keep, increments, every_seconds });
@@ -78,7 +78,7 @@ impl Plan {
     /// uses them to continue the newest chain instead.
     ///
     /// `--increments 0` is not raised, because its user relies on each archive being complete by itself.
-    pub(crate) fn with_longest_chains(&self) -> Plan {
+    pub fn with_longest_chains(&self) -> Plan {
         let increments = if self.increments == 0 { 0 } else { Plan::INCREMENTS_MAX };
         Plan { directory: self.directory.clone(), increments, ..*self }
     }

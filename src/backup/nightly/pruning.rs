@@ -60,7 +60,7 @@ impl Plan {
     }
 
     /// How many archives these settings do not keep, if all are intact.
-    pub(crate) fn surplus_archives(&self, series: &Series) -> usize {
+    pub fn surplus_archives(&self, series: &Series) -> usize {
         let chains = chains_of_newest_path(series);
         chains[..self.surplus_chains(&chains)].concat().len()
     }

@@ -11,11 +11,11 @@
 //! Records describe the cluster, not its files. So backups omit them, and a restore of the root keeps the present ones.
 
 use super::plan::{CLOCK_MARGIN, Plan, is_on_time};
-use crate::client::Client;
-use crate::fs::syntax::NIGHTLY_RECORD_PREFIX as PREFIX;
-use crate::fs::{Command, Ino, XattrMode};
-use crate::proxy::{Failure, ask};
 use bytes::Bytes;
+use keelfs_client::Client;
+use keelfs_fs::syntax::NIGHTLY_RECORD_PREFIX as PREFIX;
+use keelfs_fs::{Command, Ino, XattrMode};
+use keelfs_proxy::{Failure, ask};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -93,14 +93,6 @@ pub async fn remove(client: &Client, machine: &str) -> Result<(), Failure> {
     client.run(Command::RemoveXattr { ino: Ino::ROOT, name: attribute(machine) }).await
 }
 
-/// Copy the records among `xattrs` to the directory `ino`. Other extended attributes are skipped.
-pub async fn copy(client: &Client, xattrs: Vec<(Bytes, Bytes)>, ino: Ino) -> Result<(), Failure> {
-    for (name, value) in xattrs.into_iter().filter(|(name, _)| is_record(name)) {
-        client.run(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;
-    }
-    Ok(())
-}
-
 impl NightlyRecord {
     pub fn new(plan: &Plan, since: SystemTime) -> NightlyRecord {
         let directory = plan.directory.clone();
@@ -113,11 +105,6 @@ impl NightlyRecord {
             has_failed: false,
         }
     }
-}
-
-/// Whether the extended attribute with this name is a record.
-pub fn is_record(attribute: &[u8]) -> bool {
-    attribute.starts_with(PREFIX.as_bytes())
 }
 
 /// A host name that is safe as the label of a metric, and in a printed command.

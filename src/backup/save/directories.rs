@@ -7,12 +7,13 @@
 //! backup. It also contains everything below a directory that was moved after that index: the inodes there may be
 //! unchanged, but the earlier backup has them at other paths.
 
-use super::read_ahead::{in_task, prefetch};
-use super::walk::{Error, FirstName, Walk, is_socket, join, member};
-use crate::archive::MemberKind;
-use crate::fs::{Attributes, DirectoryEntry, FileKind, Ino};
-use crate::proxy::ask;
+use super::read_ahead::prefetch;
+use super::walk::{Error, FirstName, Walk, is_socket, member};
 use futures_util::{StreamExt, stream};
+use keelfs_archive::MemberKind;
+use keelfs_client::restore::{in_task, join};
+use keelfs_fs::{Attributes, DirectoryEntry, FileKind, Ino};
+use keelfs_proxy::ask;
 use std::vec::IntoIter;
 
 /// Files whose attributes and contents are read ahead.

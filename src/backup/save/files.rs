@@ -8,13 +8,13 @@
 //! small and has no holes. If the backup reads the disk of a stopped node, a file may be *damaged*: only some of its
 //! ranges, the *intact parts*, can still be read.
 
-use super::read_ahead::{Data, Prefetched, in_task};
+use super::read_ahead::{Data, Prefetched};
 use super::walk::{Error, FirstName, Walk, member};
-use crate::archive::{Content, MemberKind, Segment};
-use crate::backup::source::PIECE_BYTES;
-use crate::fs::{DirectoryEntry, FileKind, Ino};
-use crate::limits::NAME_BYTES_MAX;
 use futures_util::{StreamExt, stream};
+use keelfs_archive::{Content, MemberKind, Segment};
+use keelfs_base::limits::NAME_BYTES_MAX;
+use keelfs_client::restore::{PIECE_BYTES, in_task};
+use keelfs_fs::{DirectoryEntry, FileKind, Ino};
 
 /// A file whose content was not read ahead is read in pieces. So many pieces are requested at a time.
 const PIECES_AHEAD: usize = 8;

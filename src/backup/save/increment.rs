@@ -9,12 +9,12 @@
 //!
 //! Hard links can add further names: see `is_included`.
 //!
-//! [`Details::moved`]: crate::fs::Details::moved
+//! [`Details::moved`]: keelfs_fs::Details::moved
 
 use super::walk::{Walk, is_socket};
-use crate::archive::ListedName;
-use crate::fs::{Attributes, DirectoryEntry, FileKind, Ino};
-use crate::proxy::{Failure, ask};
+use keelfs_archive::ListedName;
+use keelfs_fs::{Attributes, DirectoryEntry, FileKind, Ino};
+use keelfs_proxy::{Failure, ask};
 
 /// The entries of a directory, as an increment lists them.
 pub(super) struct Listing {

@@ -21,14 +21,12 @@ mod read_ahead;
 mod walk;
 
 pub use files::DAMAGED_SUFFIX;
-pub(super) use read_ahead::in_task;
-pub(super) use walk::join;
 pub use walk::{Error, Omitted};
 
 use super::source::Source;
-use crate::archive::Writer;
-use crate::client::TreePath;
-use crate::fs::LogIndex;
+use keelfs_archive::Writer;
+use keelfs_client::TreePath;
+use keelfs_fs::LogIndex;
 use std::collections::HashMap;
 use walk::Walk;
 

@@ -3,12 +3,11 @@
 //! A [backup](super) writes one file after the other into its archive. If it also read them one by one from a cluster,
 //! it would wait for several round trips for each file, however small. So it reads many files at a time.
 
-use crate::archive::Segment;
-use crate::backup::source::{Integrity, Source};
-use crate::fs::{Attributes, Details, DirectoryEntry, FileKind};
-use crate::proxy::{Failure, ask};
+use crate::source::{Integrity, Source};
 use bytes::Bytes;
-use tokio_util::task::AbortOnDropHandle;
+use keelfs_archive::Segment;
+use keelfs_fs::{Attributes, Details, DirectoryEntry, FileKind};
+use keelfs_proxy::{Failure, ask};
 
 /// Files up to this size are read ahead.
 const SMALL_BYTES: u64 = 128 << 10;
@@ -55,14 +54,4 @@ async fn prefetch_content(source: &Source, file: &Attributes) -> Result<Data, Fa
         size if size > SMALL_BYTES || has_holes => Data::NotRead,
         size => Data::Content(source.bytes(file.ino, 0, size as u32).await?),
     })
-}
-
-/// Run a read in a task of its own, so that it makes progress while the caller does other work.
-///
-/// The callers keep their reads ahead in a buffered stream, which polls its futures only while the caller waits for the
-/// next item. So without tasks, these reads would stand still while a large file is written, and their requests would
-/// time out. A connection also allows only so many requests in flight. The stalled reads would keep their places among
-/// these requests, and the reads of the large file would wait for a place.
-pub(in crate::backup) async fn in_task<T: Send + 'static>(read: impl Future<Output = T> + Send + 'static) -> T {
-    AbortOnDropHandle::new(tokio::spawn(read)).await.expect("a read does not panic")
 }

@@ -4,12 +4,12 @@
 //! A [backup](super) reads the tree from a cluster, or from the disk of a stopped node. It is either full, or an
 //! *increment*, which contains only what has changed since an earlier backup.
 
-use crate::archive::{Member, MemberKind, Writer};
-use crate::backup::nightly::record::is_record;
-use crate::backup::source::Source;
-use crate::client::TreePath;
-use crate::fs::{Attributes, Details, DirectoryEntry, FileKind, Ino, LogIndex};
-use crate::proxy::Failure;
+use crate::source::Source;
+use keelfs_archive::{Member, MemberKind, Writer};
+use keelfs_client::TreePath;
+use keelfs_client::restore::is_record;
+use keelfs_fs::{Attributes, Details, DirectoryEntry, FileKind, Ino, LogIndex};
+use keelfs_proxy::Failure;
 use std::collections::HashMap;
 use std::io;
 
@@ -76,12 +76,6 @@ pub(super) fn member(path: Vec<u8>, found: &Attributes, details: &Details, kind:
     let Attributes { mode, uid, gid, atime, mtime, .. } = *found;
     let xattrs = details.xattrs.iter().filter(|(name, _)| !is_record(name)).cloned().collect();
     Member { path, kind, mode, uid, gid, atime, mtime, xattrs }
-}
-
-/// The path of an entry of this directory. The top directory has the empty path.
-pub(in crate::backup) fn join(directory: &[u8], entry: &DirectoryEntry) -> Vec<u8> {
-    let slash: &[u8] = if directory.is_empty() { b"" } else { b"/" };
-    [directory, slash, entry.name.as_bytes()].concat()
 }
 
 pub(super) fn is_socket(entry: &DirectoryEntry) -> bool {

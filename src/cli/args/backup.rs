@@ -2,11 +2,10 @@
 
 use super::given_path::GivenPath;
 use super::remote::RemoteArgs;
-use crate::client::TreePath;
 use clap::Args;
-use std::fmt;
+use keelfs_client::TreePath;
+use keelfs_machine::backup::Since;
 use std::path::PathBuf;
-use std::str::FromStr;
 
 #[derive(Debug, Args)]
 pub struct BackupArgs {
@@ -30,29 +29,6 @@ pub struct BackupArgs {
     pub remote: RemoteArgs,
 }
 
-/// What an incremental backup continues: the log entry that an earlier backup has printed, or that backup's file.
-#[derive(Clone, Debug)]
-pub enum Since {
-    Entry(u64),
-    Archive(PathBuf),
-}
-
-impl FromStr for Since {
-    type Err = !;
-    fn from_str(text: &str) -> Result<Since, !> {
-        Ok(text.trim().parse().map_or_else(|_| Since::Archive(text.into()), Since::Entry))
-    }
-}
-
-impl fmt::Display for Since {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Since::Entry(entry) => write!(f, "entry {entry}"),
-            Since::Archive(path) => write!(f, "{path:?}"),
-        }
-    }
-}
-
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
     /// A backup or any other tar archive, also compressed with gzip, zstd or xz; `-` is standard input. Of a
@@ -64,7 +40,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "FILE")]
     pub then: Vec<PathBuf>,
     /// Restore only this directory of the archive, given as a path from the top of the archive
-    #[arg(long, value_name = "DIR", requires = "path", conflicts_with = "schedules")]
+    #[arg(long, value_name = "DIR", requires = "path", conflicts_with = "schedules", value_parser = super::values::tree_path())]
     pub only: Option<TreePath>,
     /// Delete what the directory contains now
     #[arg(long)]

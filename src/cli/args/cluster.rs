@@ -1,8 +1,8 @@
 //! The arguments of `cluster`, which runs all nodes of a cluster on this machine, for trying keelfs out.
 
 use super::values::{MountAt, SignalName};
-use crate::machine::cluster::directory::NodeSelection;
 use clap::Args;
+use keelfs_machine::cluster::directory::NodeSelection;
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -5,9 +5,9 @@
 //! cluster, as in all subcommands. An argument that looks like `HOST:PATH` is refused instead of taken for a local
 //! name.
 
-use crate::client::TreePath;
-use crate::machine::console;
 use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
+use keelfs_client::TreePath;
+use keelfs_machine::console;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};

@@ -1,7 +1,7 @@
 //! The syntax of a path in the arguments of the subcommands on the tree. `cli::resolve` finds the file that it means.
 
-use crate::client::TreePath;
 use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
+use keelfs_client::TreePath;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;

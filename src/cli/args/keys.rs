@@ -1,7 +1,7 @@
 //! The arguments of `keys`, which creates and revokes certificates.
 
-use crate::client::TreePath;
 use clap::Args;
+use keelfs_client::TreePath;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
@@ -43,7 +43,7 @@ pub struct ClientArgs {
     #[command(flatten)]
     pub issue: IssueArgs,
     /// The client can use only this directory, and sees it as the whole tree
-    #[arg(long)]
+    #[arg(long, value_parser = super::values::tree_path())]
     pub path: Option<TreePath>,
     /// The client cannot change anything
     #[arg(long)]

@@ -2,8 +2,8 @@
 
 use super::remote::RemoteArgs;
 use super::serve::LocalArgs;
-use crate::net::NodeAddress;
 use clap::Args;
+use keelfs_net::NodeAddress;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ pub struct NewNodeArgs {
     #[command(flatten)]
     pub local: LocalArgs,
     /// A label, shown by `keelfs member list`
-    #[arg(long, value_parser = crate::raft::member_name)]
+    #[arg(long, value_parser = keelfs_raft::member_name)]
     pub name: Option<String>,
 }
 
@@ -105,7 +105,7 @@ pub struct AddArgs {
     #[arg(value_name = "HOST[:PORT]")]
     pub address: NodeAddress,
     /// A label, shown by `keelfs member list`
-    #[arg(long, value_parser = crate::raft::member_name)]
+    #[arg(long, value_parser = keelfs_raft::member_name)]
     pub name: Option<String>,
     /// Keep it a learner until `keelfs member promote`
     #[arg(long)]
@@ -171,7 +171,7 @@ pub struct ReplaceArgs {
     #[arg(long)]
     pub yes: bool,
     /// A label, shown by `keelfs member list`
-    #[arg(long, value_parser = crate::raft::member_name)]
+    #[arg(long, value_parser = keelfs_raft::member_name)]
     pub name: Option<String>,
     #[command(flatten)]
     pub remote: RemoteArgs,

@@ -56,7 +56,7 @@ use std::time::Duration;
 #[derive(Debug, Parser)]
 #[command(
     name = "keelfs",
-    version = crate::node::VERSION,
+    version = keelfs_monitor::VERSION,
     about = "One directory, the same on every machine of a small cluster",
     after_help = "Exit codes:\n  \
         0 done   1 failed   2 usage   3 version mismatch   4 not found   5 no majority or timeout\n  \

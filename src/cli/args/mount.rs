@@ -3,8 +3,8 @@
 //! The hidden flags are not for users. keelfs sets them when it starts a process for a mount, or when it translates the
 //! command line of mount(8).
 
-use crate::machine::host::export::{Export, TLS_OPTION};
 use clap::Args;
+use keelfs_machine::host::export::{Export, TLS_OPTION};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 

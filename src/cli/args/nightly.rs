@@ -2,8 +2,8 @@
 
 use super::remote::RemoteArgs;
 use super::values;
-use crate::backup::nightly::Plan;
 use clap::{Args, value_parser};
+use keelfs_backup::nightly::Plan;
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The arguments that select a cluster, which all subcommands that talk to one share. `cli::find` interprets them.
 
-use crate::net::NodeList;
 use clap::Args;
+use keelfs_net::NodeList;
 use std::path::PathBuf;
 use std::time::Duration;
 

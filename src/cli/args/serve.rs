@@ -1,10 +1,10 @@
 //! The arguments of `init`, `serve` and `reload`, and [`LocalArgs`], with which a subcommand names this machine's node.
 
 use super::values::MemberAt;
-use crate::machine::settings::{DATA_DIRECTORY, SETTINGS};
-use crate::net::NodeAddress;
-use crate::raft::Rewriting;
 use clap::Args;
+use keelfs_machine::settings::{DATA_DIRECTORY, SETTINGS};
+use keelfs_net::NodeAddress;
+use keelfs_raft::Rewriting;
 use std::path::PathBuf;
 
 /// The node of this machine.
@@ -84,7 +84,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "FILE", requires = "metrics")]
     pub metrics_password: Option<PathBuf>,
     /// How fast the daily scrub reads all stored data to find damage; 0: no scrub
-    #[arg(long, value_name = "BYTES_PER_SECOND", default_value_t = crate::limits::SCRUB_BYTES_PER_SECOND,
+    #[arg(long, value_name = "BYTES_PER_SECOND", default_value_t = keelfs_base::limits::SCRUB_BYTES_PER_SECOND,
         value_parser = crate::cli::args::values::size)]
     pub scrub_rate: u64,
     /// Whether this node, while it leads, defragments files after many small writes: on or off

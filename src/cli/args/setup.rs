@@ -1,10 +1,10 @@
 //! The arguments of `setup` and `invite`.
 
 use super::remote::RemoteArgs;
-use crate::client::TreePath;
-use crate::machine::settings::AUTHORITY;
-use crate::net::NodeAddress;
 use clap::Args;
+use keelfs_client::TreePath;
+use keelfs_machine::settings::AUTHORITY;
+use keelfs_net::NodeAddress;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ pub struct InviteArgs {
     #[arg(long, conflicts_with_all = ["client", "list", "revoke"])]
     pub witness: bool,
     /// The client can use only this directory, and sees it as the whole tree
-    #[arg(long, requires = "client")]
+    #[arg(long, requires = "client", value_parser = super::values::tree_path())]
     pub path: Option<TreePath>,
     /// The client cannot change anything
     #[arg(long, requires = "client")]

@@ -1,9 +1,9 @@
 //! The syntax of single arguments: paths, nodes, mounts, durations, sizes, signals.
 
-use crate::client::TreePath;
-use crate::fs::syntax;
-use crate::net::{NodeAddress, NodeId};
-use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
+use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser};
+use keelfs_client::TreePath;
+use keelfs_fs::syntax;
+use keelfs_net::{NodeAddress, NodeId};
 use rustix::process::Signal;
 use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt;
@@ -11,11 +11,8 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-impl ValueParserFactory for TreePath {
-    type Parser = ValueParser;
-    fn value_parser() -> ValueParser {
-        ValueParser::new(OsStringValueParser::new().try_map(|path| TreePath::new(path.as_bytes())))
-    }
+pub fn tree_path() -> ValueParser {
+    ValueParser::new(OsStringValueParser::new().try_map(|path| TreePath::new(path.as_bytes())))
 }
 
 /// `NODE=PATH` in `cluster start --mount`: a node of the cluster on this machine, and where to mount it.

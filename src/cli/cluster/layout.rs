@@ -6,11 +6,11 @@
 
 use crate::cli::args::StartArgs;
 use crate::cli::args::values::MountAt;
-use crate::machine::cluster::directory::NodeConfig;
-use crate::machine::console::warn;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::mount::points;
-use crate::net::NodeId;
+use keelfs_machine::cluster::directory::NodeConfig;
+use keelfs_machine::console::warn;
+use keelfs_machine::error::{Context, ExitError, ExitResult};
+use keelfs_machine::mount::points;
+use keelfs_net::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -109,7 +109,7 @@ pub fn checked_mounts(ids: &[NodeId], wanted: &[MountAt]) -> ExitResult<BTreeMap
 mod tests {
     use super::*;
     use crate::cli::args::DirArgs;
-    use crate::node::exit::Exit;
+    use keelfs_node::exit::Exit;
     use std::time::Duration;
 
     fn args(nodes: u64, mount: &[&str]) -> StartArgs {

@@ -6,11 +6,11 @@
 
 use super::layout::{default_cs733_address, mounts_or_default};
 use crate::cli::args::StartArgs;
-use crate::machine::cluster::directory::{ClusterConfig, ClusterDir, NodeConfig};
-use crate::machine::console::warn;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::net::NodeAddress;
-use crate::node::DataDirectory;
+use keelfs_machine::cluster::directory::{ClusterConfig, ClusterDir, NodeConfig};
+use keelfs_machine::console::warn;
+use keelfs_machine::error::{Context, ExitError, ExitResult};
+use keelfs_net::NodeAddress;
+use keelfs_node::DataDirectory;
 use std::net::SocketAddr;
 
 /// Write `cluster.toml` again.

@@ -9,16 +9,16 @@ use super::recover;
 use crate::cli::args::StartArgs;
 use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
-use crate::fuse::MountOptions;
-use crate::machine::cluster::directory::{ClusterDir, NodeConfig};
-use crate::machine::cluster::start::{
+use keelfs_fuse::MountOptions;
+use keelfs_machine::cluster::directory::{ClusterDir, NodeConfig};
+use keelfs_machine::cluster::start::{
     bring_up, check_directory, check_mount_point, create, remount, take_root_directory, with_running_nodes,
 };
-use crate::machine::cluster::status::{mount_server, report};
-use crate::machine::console::{shell_word, warn};
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::mount::options::mount_options;
-use crate::machine::process::runtime::block_on;
+use keelfs_machine::cluster::status::{mount_server, report};
+use keelfs_machine::console::{shell_word, warn};
+use keelfs_machine::error::{Context, ExitError, ExitResult};
+use keelfs_machine::mount::options::mount_options;
+use keelfs_machine::process::runtime::block_on;
 use std::fs;
 use std::net::SocketAddr;
 

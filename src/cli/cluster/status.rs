@@ -4,10 +4,10 @@ use crate::cli::args::DirArgs;
 use crate::cli::find;
 use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
-use crate::machine::cluster::status::{DEAD_MOUNT, dead_mount_problem, dead_mounts, report, restart_advice};
-use crate::machine::console::warn;
-use crate::machine::error::ExitResult;
-use crate::monitor::health::leader;
+use keelfs_machine::cluster::status::{DEAD_MOUNT, dead_mount_problem, dead_mounts, report, restart_advice};
+use keelfs_machine::console::warn;
+use keelfs_machine::error::ExitResult;
+use keelfs_monitor::health::leader;
 
 /// `keelfs cluster status`
 pub fn status(args: DirArgs, output: Output) -> ExitResult {

@@ -4,9 +4,9 @@
 use crate::cli::args::{DestroyArgs, DirArgs};
 use crate::cli::find;
 use crate::cli::output::{self, Output};
-use crate::machine::cluster::directory::ClusterDir;
-use crate::machine::cluster::stop::{end_mounts, end_nodes, remove_cluster};
-use crate::machine::error::{ExitError, ExitResult};
+use keelfs_machine::cluster::directory::ClusterDir;
+use keelfs_machine::cluster::stop::{end_mounts, end_nodes, remove_cluster};
+use keelfs_machine::error::{ExitError, ExitResult};
 use serde_json::json;
 
 /// `keelfs cluster stop`

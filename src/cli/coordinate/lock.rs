@@ -10,12 +10,12 @@ use crate::cli::access::{self, Change};
 use crate::cli::args::values::duration;
 use crate::cli::args::{DEFAULT_TIMEOUT, LockArgs};
 use crate::cli::{paths, resolve};
-use crate::client::{Client, Lock, LockOptions, TreePath};
-use crate::machine::console::warn;
-use crate::machine::error::ExitResult;
-use crate::machine::lock::job;
-use crate::machine::lock::supervisor::{PassedSignals, supervise};
-use crate::machine::process::runtime::block_on;
+use keelfs_client::{Client, Lock, LockOptions, TreePath};
+use keelfs_machine::console::warn;
+use keelfs_machine::error::ExitResult;
+use keelfs_machine::lock::job;
+use keelfs_machine::lock::supervisor::{PassedSignals, supervise};
+use keelfs_machine::process::runtime::block_on;
 use std::os::unix::ffi::OsStrExt;
 
 pub fn lock(args: LockArgs) -> ExitResult {

@@ -7,12 +7,12 @@
 use crate::cli::args::WatchArgs;
 use crate::cli::output::{self, Output};
 use crate::cli::{paths, resolve};
-use crate::client::{self, Client, ErrorKind, Event, EventKind, TreePath, WatchOptions, Watcher};
-use crate::fs::FileKind;
-use crate::machine::console::{self, warn};
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::lock::supervisor::listen;
-use crate::text::printable;
+use keelfs_base::text::printable;
+use keelfs_client::{Client, ErrorKind, Event, TreePath, WatchOptions, Watcher};
+use keelfs_fs::FileKind;
+use keelfs_machine::console::{self, warn};
+use keelfs_machine::error::{Context, Exit, ExitError, ExitResult};
+use keelfs_machine::lock::supervisor::listen;
 use rustix::process::Signal;
 use serde_json::json;
 use std::ffi::OsStr;
@@ -102,7 +102,7 @@ async fn print_events(mut watcher: Watcher, output: Output) -> ExitResult {
 }
 
 /// Waits for the next events, however long the cluster is out of reach.
-async fn next_events(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
+async fn next_events(watcher: &mut Watcher) -> keelfs_client::Result<Vec<Event>> {
     let mut has_warned = false;
     loop {
         match watcher.next().await {
@@ -137,7 +137,7 @@ async fn run_after_changes(
     let mut events = match args.since {
         Some(_) => next_events(&mut watcher).await?,
         None if args.initial => watcher.take_initial(),
-        None => vec![rescan(&watcher, path)],
+        None => vec![watcher.rescan(path)],
     };
 
     // From here on, SIGTERM is caught, and acted on only between two runs. So a running command completes, and does not
@@ -155,7 +155,7 @@ async fn run_after_changes(
             ));
         }
         if events.len() > UNHANDLED_EVENTS_MAX {
-            events = vec![rescan(&watcher, path)];
+            events = vec![watcher.rescan(path)];
         }
 
         let next_burst = tokio::select! {
@@ -165,7 +165,7 @@ async fn run_after_changes(
         match next_burst {
             Err(error) if matches!(error.kind(), ErrorKind::HistoryGone { .. }) => {
                 watcher = tree.watch(path, WatchOptions::new()).await?;
-                events = vec![rescan(&watcher, path)];
+                events = vec![watcher.rescan(path)];
             }
             more => events.extend(more?),
         }
@@ -173,7 +173,7 @@ async fn run_after_changes(
 }
 
 /// Waits for an event, and collects those that follow it closely.
-async fn burst(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
+async fn burst(watcher: &mut Watcher) -> keelfs_client::Result<Vec<Event>> {
     let mut events = next_events(watcher).await?;
     let end = Instant::now() + BURST_TIME;
     while let Ok(more) = timeout_at(end.min(Instant::now() + QUIET_TIME), next_events(watcher)).await {
@@ -190,26 +190,13 @@ fn run_in_shell(command: &OsStr, input: &[u8]) -> std::io::Result<ExitStatus> {
     Command::new("/bin/sh").arg("-c").arg(command).stdin(file).status()
 }
 
-/// The event that says that anything at or below `path` may have changed. Such an event has no version, so that is 0.
-fn rescan(watcher: &Watcher, path: &TreePath) -> Event {
-    Event { index: watcher.index(), kind: EventKind::Rescan, path: path.as_ref().into(), version: 0 }
-}
-
 fn lines(events: &[Event], output: Output) -> Vec<u8> {
     events.iter().flat_map(|event| (line(event, output) + "\n").into_bytes()).collect()
 }
 
 /// Formats an event as fields separated by tabs, or as a JSON object. A rename also has the file's former path.
-fn line(Event { index, kind, path, version }: &Event, output: Output) -> String {
-    let (word, from) = match kind {
-        EventKind::Create => ("create", None),
-        EventKind::Write => ("write", None),
-        EventKind::Close => ("close", None),
-        EventKind::Attributes => ("attributes", None),
-        EventKind::Rename { from } => ("rename", Some(from)),
-        EventKind::Remove => ("remove", None),
-        EventKind::Rescan => ("rescan", None),
-    };
+fn line(Event { index, kind, path, version, .. }: &Event, output: Output) -> String {
+    let (word, from) = kind.word_and_former_path();
     let paths = [("path", path)].into_iter().chain(from.map(|from| ("from", from)));
     if !output.json {
         let mut line = format!("{index}\t{word}");

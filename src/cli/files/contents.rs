@@ -10,9 +10,9 @@ use crate::cli::access::{self, Change};
 use crate::cli::args::{CasArgs, ContentArgs, GivenPath, ReadArgs, WriteArgs};
 use crate::cli::output::{self, Output, with_path};
 use crate::cli::{modes, paths, resolve};
-use crate::client::{Client, ErrorKind, TreePath, WriteOptions};
-use crate::machine::console;
-use crate::machine::error::{Exit, ExitError, ExitResult};
+use keelfs_client::{Client, ErrorKind, TreePath, WriteOptions};
+use keelfs_machine::console;
+use keelfs_machine::error::{Exit, ExitError, ExitResult};
 use serde_json::json;
 use std::time::Duration;
 

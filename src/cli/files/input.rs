@@ -1,7 +1,7 @@
 //! A file of this machine, or standard input, as the source of the data that `write`, `cp` or `restore` stores.
 
-use crate::machine::error::{Context, ExitResult};
-use crate::text::plain;
+use keelfs_base::text::plain;
+use keelfs_machine::error::{Context, ExitResult};
 use std::fs::File;
 use std::io::{self, Read, stdin};
 use std::path::Path;

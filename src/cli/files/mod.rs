@@ -1,4 +1,4 @@
-//! The subcommands on the tree. They only translate between the command line and [`Client`](crate::client::Client).
+//! The subcommands on the tree. They only translate between the command line and [`Client`](keelfs_client::Client).
 //!
 //! They use the cluster directly, so no kernel checks the permissions of files. Anybody who can connect to a node may
 //! read and change all that their certificate allows; `cli::access` only prevents mistakes. New files belong to the

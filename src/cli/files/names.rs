@@ -9,9 +9,9 @@ use crate::cli::access::{self, Change};
 use crate::cli::args::{GivenPath, LsArgs, MkdirArgs, MvArgs, RmArgs};
 use crate::cli::output::{Output, for_stdout, with_path};
 use crate::cli::{paths, resolve};
-use crate::client::{Client, Error, ErrorKind, Metadata, TreePath};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::mounted_path::Mount;
+use keelfs_client::{Client, Error, ErrorKind, Metadata, TreePath};
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::mounted_path::Mount;
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt;
 

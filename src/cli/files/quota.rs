@@ -3,11 +3,11 @@
 use crate::cli::args::QuotaArgs;
 use crate::cli::output::{self, Output, columns, for_stdout};
 use crate::cli::resolve;
-use crate::client::{Client, TreePath};
-use crate::fs::{Ino, QuotaUse};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::proxy::{Failure, ask};
-use crate::text::size;
+use keelfs_base::text::size;
+use keelfs_client::{Client, TreePath};
+use keelfs_fs::{Ino, QuotaUse};
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_proxy::{Failure, ask};
 use serde_json::{Value, json};
 
 pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {

@@ -1,22 +1,22 @@
 //! `keelfs snapshot` with its subcommands, and `keelfs history`, which lists the versions of a file in all snapshots.
 
+use super::restore::Terminal;
 use super::restore::report;
 use super::stat::{kind, rfc3339};
-use crate::backup::restore::Tolerated;
 use crate::cli::access::{self, Change};
 use crate::cli::args::{DiffArgs, PathArgs, ScheduleArgs, SnapshotCommand, SnapshotRestoreArgs};
 use crate::cli::output::{self, Output, columns, duration, for_stdout, with_path};
 use crate::cli::{paths, resolve};
-use crate::client::{
-    Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, OptionNames, Schedule, Snapshot,
-    TreePath,
+use keelfs_base::text::{printable, size};
+use keelfs_client::restore::Tolerated;
+use keelfs_client::{
+    Client, Difference, Error, ErrorKind, Existing, FileVersion, OptionNames, Schedule, Snapshot, TreePath,
 };
-use crate::fs::FileKind;
-use crate::machine::console::{self, Progress};
-use crate::machine::error::ExitResult;
-use crate::machine::remote::Remote;
-use crate::node::signals::Signals;
-use crate::text::{printable, size};
+use keelfs_fs::FileKind;
+use keelfs_machine::console::{self, Progress};
+use keelfs_machine::error::ExitResult;
+use keelfs_machine::remote::Remote;
+use keelfs_node::signals::Signals;
 use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -168,12 +168,7 @@ fn difference_line(difference: &Difference) -> String {
 
 /// The word for a difference, and its paths: the file's path, and after a rename also its former path.
 fn word_and_paths(difference: &Difference) -> (&'static str, impl Iterator<Item = &[u8]>) {
-    let (change, from) = match &difference.kind {
-        DifferenceKind::Created => ("created", None),
-        DifferenceKind::Removed => ("removed", None),
-        DifferenceKind::Modified => ("modified", None),
-        DifferenceKind::Renamed { from } => ("renamed", Some(from)),
-    };
+    let (change, from) = difference.kind.word_and_former_path();
     (change, [&difference.path].into_iter().chain(from).map(|path| Path::as_os_str(path).as_bytes()))
 }
 
@@ -230,7 +225,7 @@ async fn restore(
         // A restore from a snapshot copies no data.
         let bytes_copied = 0;
         let show_progress = move |names_so_far| progress.count("restoring", names_so_far, bytes_copied);
-        restore.run(tolerated, &mut Signals::listen()?, show_progress).await?;
+        restore.run(tolerated, &mut Terminal(Signals::listen()?), show_progress).await?;
     }
 
     match &effects {
@@ -300,10 +295,10 @@ async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> ExitRes
         _ => {}
     }
     let all = tree.schedules().await?;
-    let objects = all.iter().map(|Schedule { name, every, keep, failure }| {
+    let objects = all.iter().map(|Schedule { name, every, keep, failure, .. }| {
         json!({ "name": name, "every_seconds": every.as_secs(), "keep": keep, "failure": failure })
     });
-    let rows = all.iter().cloned().map(|Schedule { name, every, keep, failure }| {
+    let rows = all.iter().cloned().map(|Schedule { name, every, keep, failure, .. }| {
         [name, duration(every), keep.to_string(), failure.unwrap_or("-".into())]
     });
     let table = columns(["SCHEDULE", "EVERY", "KEEP", "FAILURE"], rows.collect());
@@ -317,13 +312,13 @@ pub async fn history(args: PathArgs, output: Output) -> ExitResult {
     let tree = remote.tree().await?;
     let follows_links = true;
     let all = tree.versions(path.as_ref(), follows_links).await?;
-    let objects = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {
+    let objects = all.iter().map(|FileVersion { metadata: file, snapshots, is_current, .. }| {
         json!({
             "version": file.version(), "size": file.size(), "mtime": rfc3339(file.0.mtime), "kind": kind(file.kind()),
             "snapshots": snapshots.iter().map(Snapshot::name).collect::<Vec<_>>(), "current": is_current,
         })
     });
-    let rows = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {
+    let rows = all.iter().map(|FileVersion { metadata: file, snapshots, is_current, .. }| {
         let names: Vec<_> = snapshots.iter().map(Snapshot::name).chain(is_current.then_some("(now)")).collect();
         // Of three or more names, show only the first and the last.
         let found_in =

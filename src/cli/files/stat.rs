@@ -3,9 +3,9 @@
 use crate::cli::args::StatArgs;
 use crate::cli::output::{self, Output, with_path};
 use crate::cli::{paths, resolve};
-use crate::client::TreePath;
-use crate::fs::{Attributes, FileKind, Timestamp};
-use crate::machine::error::{ExitError, ExitResult};
+use keelfs_client::TreePath;
+use keelfs_fs::{Attributes, FileKind, Timestamp};
+use keelfs_machine::error::{ExitError, ExitResult};
 use serde_json::json;
 
 /// `keelfs stat`

@@ -7,10 +7,10 @@ use crate::cli::args::TtlArgs;
 use crate::cli::args::values::Ttl;
 use crate::cli::output::{self, Output, with_path};
 use crate::cli::resolve;
-use crate::client::{Client, Expiring, TreePath};
-use crate::fs::FileKind;
-use crate::machine::console::warn;
-use crate::machine::error::ExitResult;
+use keelfs_client::{Client, Expiring, TreePath};
+use keelfs_fs::FileKind;
+use keelfs_machine::console::warn;
+use keelfs_machine::error::ExitResult;
 use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -4,13 +4,13 @@
 //! backups before it, so each full backup is verified together with its increments, as a *chain*. The *members* of an
 //! archive are its names: files, directories and links.
 
-use crate::archive::Start;
-use crate::backup::series::Series;
-use crate::backup::verify::{self, Verdict};
 use crate::cli::args::VerifyArgs;
 use crate::cli::output::{Output, for_stdout};
-use crate::machine::console::Progress;
-use crate::machine::error::{Exit, ExitError, ExitResult};
+use keelfs_archive::Start;
+use keelfs_backup::series::Series;
+use keelfs_backup::verify::{self, Verdict};
+use keelfs_machine::backup::verify_progress;
+use keelfs_machine::error::{Exit, ExitError, ExitResult};
 use serde_json::{Value, json};
 use std::io::stdin;
 use std::os::unix::ffi::OsStrExt;
@@ -19,17 +19,17 @@ pub fn verify(args: VerifyArgs, output: Output) -> ExitResult {
     let mut verdicts = Vec::new();
     for path in &args.archives {
         if path == "-" {
-            verdicts.push(verify::of_stream(path, Box::new(stdin()), &mut progress()));
+            verdicts.push(verify::of_stream(path, Box::new(stdin()), &mut verify_progress()));
         } else if path.is_dir() {
             let series = Series::open(path)?;
             if series.archives.is_empty() {
                 return Err(ExitError::failed(format!("{} has no backup yet", path.display())));
             }
             for chain in series.chains() {
-                verdicts.extend(verify::of_chain(chain, &mut progress())?);
+                verdicts.extend(verify::of_chain(chain, &mut verify_progress())?);
             }
         } else {
-            verdicts.push(verify::of_file(path, &mut progress())?);
+            verdicts.push(verify::of_file(path, &mut verify_progress())?);
         }
     }
 
@@ -43,12 +43,6 @@ pub fn verify(args: VerifyArgs, output: Output) -> ExitResult {
             Err(ExitError::new(Exit::Damaged, why))
         }
     }
-}
-
-/// A callback for the members and bytes verified so far. It shows them on a terminal until it is dropped.
-pub fn progress() -> impl FnMut(u64, u64) {
-    let mut progress = Progress::new();
-    move |members, bytes| progress.count("verifying", members, bytes)
 }
 
 fn to_json(Verdict { path, error, members, start }: &Verdict) -> Value {

@@ -4,7 +4,7 @@
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::machine::error::{ExitError, ExitResult};
+use keelfs_machine::error::{ExitError, ExitResult};
 
 /// `keelfs metrics`
 pub async fn metrics(args: RemoteArgs, output: Output) -> ExitResult {

@@ -8,13 +8,13 @@
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
 use crate::cli::output::{Output, columns, duration, for_stdout};
-use crate::fs::{DelegationEntry, SessionEntry};
-use crate::limits::SESSION_FILES_COUNTED_MAX;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::remote::all_sessions;
-use crate::monitor::health::clients::{self, ChangeRates, ClientReport};
-use crate::proxy::{Failure, ask};
-use crate::text::size;
+use keelfs_base::limits::SESSION_FILES_COUNTED_MAX;
+use keelfs_base::text::size;
+use keelfs_fs::{DelegationEntry, SessionEntry};
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::remote::all_sessions;
+use keelfs_monitor::health::clients::{self, ChangeRates, ClientReport};
+use keelfs_proxy::{Failure, ask};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -129,7 +129,7 @@ fn count_cell(files: u32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::SessionId;
+    use keelfs_fs::SessionId;
 
     #[test]
     fn a_table_shows_only_what_somebody_holds() {

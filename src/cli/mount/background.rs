@@ -6,13 +6,13 @@
 
 use crate::cli::args::MountArgs;
 use crate::cli::output::Output;
-use crate::client::{self, KEYS_VARIABLE};
-use crate::fuse::Retry;
-use crate::machine::console::warn;
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::mount::parent::MountProgress;
-use crate::machine::process::children::withhold_descriptors;
-use crate::machine::process::system_log::Log;
+use keelfs_client::KEYS_VARIABLE;
+use keelfs_fuse::Retry;
+use keelfs_machine::console::warn;
+use keelfs_machine::error::{Context, Exit, ExitError, ExitResult};
+use keelfs_machine::mount::parent::MountProgress;
+use keelfs_machine::process::children::withhold_descriptors;
+use keelfs_machine::process::system_log::Log;
 use serde_json::json;
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
@@ -58,7 +58,7 @@ fn argv(args: &MountArgs, dir: &Path, log: &Log) -> ExitResult<Vec<OsString>> {
     argv.extend([dir.into(), "--tell".into(), "--source".into(), args.mount_source().into()]);
     let optional: [(&str, Option<OsString>); 5] = [
         ("--cluster", args.cluster.map(|cluster| cluster.to_string().into())),
-        ("--tls", client::keys_directory(args.keys_directory())?.map(Into::into)),
+        ("--tls", keelfs_client::keys_directory(args.keys_directory())?.map(Into::into)),
         ("--log-to", log.argument()),
         ("--namespace", args.namespace.clone().map(Into::into)),
         ("-o", (!args.options.is_empty()).then(|| args.options.join(",").into())),

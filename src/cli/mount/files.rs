@@ -2,8 +2,8 @@
 
 use crate::cli::args::{SyncArgs, UpdateArgs};
 use crate::cli::output::{Output, with_bytes};
-use crate::machine::error::ExitResult;
-use crate::machine::files::{self, update::Update};
+use keelfs_machine::error::ExitResult;
+use keelfs_machine::files::{self, update::Update};
 use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;

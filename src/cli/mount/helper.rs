@@ -7,9 +7,9 @@
 use super::REMOUNT;
 use crate::cli::args::MountArgs;
 use crate::cli::output::Output;
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::host::export::Export;
-use crate::machine::host::fstab::TYPE_PREFIX;
+use keelfs_machine::error::{Exit, ExitError, ExitResult};
+use keelfs_machine::host::export::Export;
+use keelfs_machine::host::fstab::TYPE_PREFIX;
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;

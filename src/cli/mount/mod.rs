@@ -21,19 +21,19 @@ pub mod helper;
 use crate::cli::args::{MountArgs, UmountArgs};
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::fuse::{self, MountOptions, Namespace};
-use crate::machine::console::warn;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::host::export::TLS_OPTION;
-use crate::machine::mount::guard::hidden_by_mount;
-use crate::machine::mount::options::{bad_option, defaults};
-use crate::machine::mount::parent::Parent;
-use crate::machine::mount::points;
-use crate::machine::mount::serving::{self, MountRequest};
-use crate::machine::process::children::detach_from_terminal;
-use crate::machine::process::runtime::{block_on, block_on_one_thread};
-use crate::machine::process::system_log;
-use crate::machine::remount::{self, Remounted, WithoutTurn};
+use keelfs_fuse::{MountOptions, Namespace};
+use keelfs_machine::console::warn;
+use keelfs_machine::error::{Context, ExitError, ExitResult};
+use keelfs_machine::host::export::TLS_OPTION;
+use keelfs_machine::mount::guard::hidden_by_mount;
+use keelfs_machine::mount::options::{bad_option, defaults};
+use keelfs_machine::mount::parent::Parent;
+use keelfs_machine::mount::points;
+use keelfs_machine::mount::serving::{self, MountRequest};
+use keelfs_machine::process::children::detach_from_terminal;
+use keelfs_machine::process::runtime::{block_on, block_on_one_thread};
+use keelfs_machine::process::system_log;
+use keelfs_machine::remount::{self, Remounted, WithoutTurn};
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
@@ -126,13 +126,13 @@ fn request(args: &MountArgs) -> MountRequest<'_> {
 /// refused, because mount(8) adds the options of fstab or of the existing mount by itself.
 fn change_flags(args: &MountArgs, dir: &Path) -> ExitResult {
     let what = || format!("cannot remount {}", dir.display());
-    let mut options = fuse::flags_of(dir).context(what)?;
+    let mut options = keelfs_fuse::flags_of(dir).context(what)?;
     let was_synchronous = options.write_behind.is_none();
     apply_options(&mut options, args)?;
     if was_synchronous && options.write_behind.is_some() {
         warn("write-behind takes effect only when you mount again, as `keelfs remount` does");
     }
-    fuse::remount(dir, &options).context(what)
+    keelfs_fuse::remount(dir, &options).context(what)
 }
 
 /// `keelfs umount`
@@ -152,7 +152,7 @@ pub fn umount(args: UmountArgs, output: Output) -> ExitResult {
 fn apply_options(options: &mut MountOptions, args: &MountArgs) -> ExitResult {
     // The parser of the command line has split the options at every comma, even inside quotes. So join them, and split
     // them again with respect for quotes.
-    let mut argv = fuse::split(&args.options.join(","));
+    let mut argv = keelfs_fuse::split(&args.options.join(","));
     argv.retain(|arg| !arg.starts_with(TLS_OPTION));
     let applied = if args.sloppy { options.take_known(&argv) } else { options.take(&argv) };
     applied.map_err(bad_option)

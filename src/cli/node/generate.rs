@@ -3,12 +3,12 @@
 
 use crate::cli::args::CommandLine;
 use crate::cli::config;
-use crate::machine::console::warn;
-use crate::machine::error::{Context, ExitResult};
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
+use keelfs_machine::console::warn;
+use keelfs_machine::error::{Context, ExitResult};
 use std::path::Path;
 
 const NAME: &str = "keelfs";

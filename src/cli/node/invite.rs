@@ -7,17 +7,18 @@
 use super::keys::scope;
 use crate::cli::args::{InviteArgs, RemoteArgs};
 use crate::cli::find;
-use crate::cli::output::{self, Output, columns, for_stdout};
-use crate::machine::console::warn;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::keys::authority::Authority;
-use crate::machine::keys::invite;
-use crate::machine::keys::registry::Registry;
-use crate::machine::keys::revoke::{Revocation, revoke};
-use crate::machine::setup::options;
-use crate::net::gossip::GossipError;
-use crate::net::keys::{CERTIFICATE_TIME, Invited, Ledger};
-use crate::net::{NodeAddress, Role};
+use crate::cli::output::{Output, columns, for_stdout};
+use keelfs_machine::console::make_private;
+use keelfs_machine::console::warn;
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::keys::authority::Authority;
+use keelfs_machine::keys::invite;
+use keelfs_machine::keys::registry::Registry;
+use keelfs_machine::keys::revoke::{Revocation, revoke};
+use keelfs_machine::setup::options;
+use keelfs_net::gossip::GossipError;
+use keelfs_net::keys::{CERTIFICATE_TIME, Invited, Ledger};
+use keelfs_net::{NodeAddress, Role};
 use serde::Serialize;
 use serde_json::json;
 use std::time::SystemTime;
@@ -44,7 +45,7 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
     let scope = scope(args.path.as_ref(), args.read_only)?;
     let role = if args.client { Role::Client } else { Role::Node };
     let remote = find::cluster(&args.remote)?;
-    output::make_private()?;
+    make_private()?;
     let (name, mut invitation) = invite::create(authority, &remote, args.name.clone(), role, scope.as_ref()).await?;
     invitation.witness = args.witness;
     if let Some((_, settings)) = find::node_of_package().ok().and_then(|local| local.settings) {

@@ -4,12 +4,12 @@
 use crate::cli::args::JoinArgs;
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::machine::error::ExitResult;
-use crate::machine::node::join::{NewRole, check_new_address, init_reserved, new_node};
-use crate::machine::remote::Remote;
-use crate::machine::settings::local::Local;
-use crate::net::NodeId;
-use crate::raft::{NodeKind, TargetRole};
+use keelfs_machine::error::ExitResult;
+use keelfs_machine::node::join::{NewRole, check_new_address, init_reserved, new_node};
+use keelfs_machine::remote::Remote;
+use keelfs_machine::settings::local::Local;
+use keelfs_net::NodeId;
+use keelfs_raft::{NodeKind, TargetRole};
 use serde_json::json;
 
 /// `keelfs join`

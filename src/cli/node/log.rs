@@ -5,14 +5,15 @@
 //! the first N bytes of the body follow.
 
 use crate::cli::args::LogArgs;
-use crate::cli::output::{self, Output};
-use crate::fs::{Command, Queued, QueuedStep};
-use crate::log::disk::read_only::ReadOnlyDisk;
-use crate::log::{Body, DirectoryLock, Entry, Log, Options, Threading};
-use crate::machine::console::raw;
-use crate::machine::error::{Context, ExitResult};
-use crate::node::DataDirectory;
-use crate::raft::{Recorded, recorded};
+use crate::cli::output::Output;
+use keelfs_fs::{Command, Queued, QueuedStep};
+use keelfs_log::disk::read_only::ReadOnlyDisk;
+use keelfs_log::{Body, DirectoryLock, Entry, Log, Options, Threading};
+use keelfs_machine::console::make_private;
+use keelfs_machine::console::raw;
+use keelfs_machine::error::{Context, ExitResult};
+use keelfs_node::DataDirectory;
+use keelfs_raft::{Recorded, recorded};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ pub fn log(args: LogArgs, output: Output) -> ExitResult {
     let log = open(&directory)?;
     let committed = log.committed().map(|id| id.index);
     // The entries have the names, attributes and contents of all users' files.
-    output::make_private()?;
+    make_private()?;
 
     // Print the entries that the log has and the arguments ask for. `end` is the first index after them.
     let log_start = log.state().last_purged.map_or(0, |purged| purged.index + 1);
@@ -159,7 +160,7 @@ fn bytes_to_text(value: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::{Ino, Location, Name, RenameMode};
+    use keelfs_fs::{Ino, Location, Name, RenameMode};
 
     #[test]
     fn names_are_printed_as_text_at_any_depth() {

@@ -2,8 +2,8 @@
 //! keeps its majority without this one. [`reboot::run`] does the work.
 
 use crate::cli::output::Output;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::turn::reboot;
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::turn::reboot;
 use serde_json::json;
 use std::time::Duration;
 

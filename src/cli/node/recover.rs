@@ -11,20 +11,19 @@ use super::log::open;
 use crate::cli::args::RecoverArgs;
 use crate::cli::find;
 use crate::cli::output::{Output, confirm, with_bytes};
-use crate::client;
-use crate::log::{DirectoryLock, Log};
-use crate::machine::console::{shell_word, warn};
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::remote::Remote;
-use crate::machine::settings::local::{Local, other_members};
-use crate::monitor::health::is_witness;
-use crate::net::{Keys, lineage};
-use crate::node::{DataDirectory, witness};
-use crate::proxy::NodeStatus;
-use crate::raft::{LogEnd, LostData, lead_alone, log_end};
-use crate::text::printable;
-use crate::timing::MAJORITY_TIMEOUT;
 use futures_util::future::join_all;
+use keelfs_base::text::printable;
+use keelfs_base::timing::MAJORITY_TIMEOUT;
+use keelfs_log::{DirectoryLock, Log};
+use keelfs_machine::console::{shell_word, warn};
+use keelfs_machine::error::{Context, Exit, ExitError, ExitResult};
+use keelfs_machine::remote::Remote;
+use keelfs_machine::settings::local::{Local, other_members};
+use keelfs_monitor::health::is_witness;
+use keelfs_net::{Keys, lineage};
+use keelfs_node::{DataDirectory, witness};
+use keelfs_proxy::NodeStatus;
+use keelfs_raft::{LogEnd, LostData, lead_alone, log_end};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -64,8 +63,8 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     // The certificate directory comes from `--tls`, or else from `KEELFS_TLS`, or else from the node's settings.
     // `local.keys` returns `None` if the variable is to be used, and `keys_directory` then reads the variable.
     let keys_of_flag_or_settings = local.keys(args.tls.as_deref());
-    let keys = client::keys_directory(keys_of_flag_or_settings.as_deref())?;
-    check_other_nodes(&directory, &log_end, client::load_keys(keys.as_deref())?).await?;
+    let keys = keelfs_client::keys_directory(keys_of_flag_or_settings.as_deref())?;
+    check_other_nodes(&directory, &log_end, keelfs_client::load_keys(keys.as_deref())?).await?;
     if !args.yes {
         output.print_text(&text(&directory, &log_end))?;
         confirm_recovery(&local.data)?;
@@ -271,7 +270,7 @@ fn time_of_last_change(log_end: &LogEnd) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::settings::{SETTINGS, Settings};
+    use keelfs_machine::settings::{SETTINGS, Settings};
 
     #[test]
     fn setup_is_advised_where_it_can_start_the_node() {

@@ -3,10 +3,10 @@
 use crate::cli::args::ReloadArgs;
 use crate::cli::output::Output;
 use crate::cli::{config, find};
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::process::children::reload_all;
-use crate::net::Keys;
-use crate::node::{DataDirectory, check_keys};
+use keelfs_machine::error::{Context, ExitError, ExitResult};
+use keelfs_machine::process::children::reload_all;
+use keelfs_net::Keys;
+use keelfs_node::{DataDirectory, check_keys};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 

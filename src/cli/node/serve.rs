@@ -3,17 +3,16 @@
 use crate::cli::args::{InitArgs, ServeArgs};
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::machine::console::is_journal;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::mount::beside_node::NodeMount;
-use crate::machine::mount::options::mount_options;
-use crate::machine::node::serve::run_node;
-use crate::machine::process::children::detach_from_terminal;
-use crate::machine::settings::local::members;
-use crate::machine::settings::remedy;
-use crate::monitor;
-use crate::node::{DataDirectory, InitOptions, NodeOptions};
-use crate::raft::Timing;
+use keelfs_machine::console::is_journal;
+use keelfs_machine::error::{Context, ExitError, ExitResult};
+use keelfs_machine::mount::beside_node::NodeMount;
+use keelfs_machine::mount::options::mount_options;
+use keelfs_machine::node::serve::run_node;
+use keelfs_machine::process::children::detach_from_terminal;
+use keelfs_machine::settings::local::members;
+use keelfs_machine::settings::remedy;
+use keelfs_node::{DataDirectory, InitOptions, NodeOptions};
+use keelfs_raft::Timing;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -79,7 +78,7 @@ fn run(args: &ServeArgs) -> ExitResult {
         keys: None,
         insecure_no_tls: args.insecure_no_tls,
         scrub_bytes_per_second: args.scrub_rate,
-        metrics: args.metrics.map(|address| monitor::Options {
+        metrics: args.metrics.map(|address| keelfs_monitor::Options {
             address,
             password: args.metrics_password.clone(),
             // `--insecure-no-tls` declares the network as trusted, so the metrics need no password either.

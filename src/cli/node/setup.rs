@@ -4,13 +4,13 @@
 use crate::cli::args::SetupArgs;
 use crate::cli::config;
 use crate::cli::output::Output;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::host::containers;
-use crate::machine::keys::invitation::Invitation;
-use crate::machine::settings::{AUTHORITY, SETTINGS};
-use crate::machine::setup::machine::{Choices, Machine, lock_settings};
-use crate::machine::setup::{self, SetupOutcome, options};
-use crate::raft::FailureTolerance;
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::host::containers;
+use keelfs_machine::keys::invitation::Invitation;
+use keelfs_machine::settings::{AUTHORITY, SETTINGS};
+use keelfs_machine::setup::machine::{Choices, Machine, lock_settings};
+use keelfs_machine::setup::{self, SetupOutcome, options};
+use keelfs_raft::FailureTolerance;
 use serde_json::json;
 use std::path::Path;
 

@@ -3,13 +3,13 @@
 use crate::cli::args::SystemdCommand;
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::fs::FORMAT;
-use crate::machine::console::warn;
-use crate::machine::error::ExitResult;
-use crate::machine::mount::next_boot;
-use crate::machine::process::runtime::block_on;
-use crate::machine::systemd::{format_of_cluster, generator, remount, retire_if_removed, shutdown};
-use crate::machine::turn::restart;
+use keelfs_fs::FORMAT;
+use keelfs_machine::console::warn;
+use keelfs_machine::error::ExitResult;
+use keelfs_machine::mount::next_boot;
+use keelfs_machine::process::runtime::block_on;
+use keelfs_machine::systemd::{format_of_cluster, generator, remount, retire_if_removed, shutdown};
+use keelfs_machine::turn::restart;
 
 pub fn run(command: SystemdCommand, output: Output) -> ExitResult {
     match command {

@@ -10,13 +10,13 @@
 //! DIR/keys/          with --tls: the CA, the certificate of each node, and that of the mounts and subcommands
 //! ```
 
-use crate::machine::console::shell_word;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::mount::points;
-use crate::machine::remote::Remote;
-use crate::net::keys::{create_authority, issue};
-use crate::net::{Keys, NodeId, Role};
-use crate::node::DataDirectory;
+use crate::console::shell_word;
+use crate::error::{Context, ExitError, ExitResult};
+use crate::mount::points;
+use crate::remote::Remote;
+use keelfs_net::keys::{create_authority, issue};
+use keelfs_net::{Keys, NodeId, Role};
+use keelfs_node::DataDirectory;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, Permissions};
 use std::io::ErrorKind;
@@ -155,12 +155,12 @@ impl ClusterDir {
     pub fn save(&self) -> ExitResult {
         let what = || format!("cannot write {}", self.dir.join(FILE).display());
         let text = toml::to_string(&self.config).context(what)?;
-        crate::durable::replace(&self.dir.join(FILE), text.as_bytes(), 0o666).context(what)
+        keelfs_base::durable::replace(&self.dir.join(FILE), text.as_bytes(), 0o666).context(what)
     }
 
     /// Lock this directory against other `keelfs cluster` processes until the returned value is dropped.
     pub fn lock(dir: &Path) -> ExitResult<File> {
-        crate::durable::try_lock(dir).context(|| format!("cannot lock {}", dir.display()))?.ok_or_else(|| {
+        keelfs_base::durable::try_lock(dir).context(|| format!("cannot lock {}", dir.display()))?.ok_or_else(|| {
             ExitError::failed(format!(
                 "{} is in use by another `keelfs cluster` command: wait until it has ended",
                 dir.display()

@@ -1,7 +1,7 @@
 //! Checks that a TCP port is free, and reports the process that uses it.
 
-use crate::machine::error::{ExitError, ExitResult};
-use crate::proc;
+use crate::error::{ExitError, ExitResult};
+use keelfs_base::proc;
 use std::fs;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};

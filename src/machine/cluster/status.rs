@@ -5,17 +5,17 @@
 //! this machine, and adds them to the nodes' reports.
 
 use super::directory::{ClusterDir, NodeConfig};
-use crate::machine::error::ExitResult;
-use crate::machine::host::mounts;
-use crate::machine::mount::points::{self, Found};
-use crate::machine::mount::probe::{self, Health};
-use crate::machine::process::children::{Daemon, Service};
-use crate::machine::process::runtime::block_on;
-use crate::machine::remote::Remote;
-use crate::machine::settings::SETTINGS;
-use crate::monitor::health::{NodeReport, Overview, Problem, gather, old_program, with_lags};
-use crate::net::NodeId;
-use crate::node::DataDirectory;
+use crate::error::ExitResult;
+use crate::host::mounts;
+use crate::mount::points::{self, Found};
+use crate::mount::probe::{self, Health};
+use crate::process::children::{Daemon, Service};
+use crate::process::runtime::block_on;
+use crate::remote::Remote;
+use crate::settings::SETTINGS;
+use keelfs_monitor::health::{NodeReport, Overview, Problem, gather, old_program, with_lags};
+use keelfs_net::NodeId;
+use keelfs_node::DataDirectory;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use uuid::Uuid;

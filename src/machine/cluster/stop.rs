@@ -2,12 +2,12 @@
 
 use super::directory::{ClusterDir, NodeConfig};
 use super::status::{is_foreign_mount, mount_server, server};
-use crate::fuse::table;
-use crate::log::{DirectoryLock, StorageError};
-use crate::machine::console::warn;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::mount::points::{self, Afterwards, Found, Unmount};
-use crate::machine::process::children;
+use crate::console::warn;
+use crate::error::{Context, ExitError, ExitResult};
+use crate::mount::points::{self, Afterwards, Found, Unmount};
+use crate::process::children;
+use keelfs_fuse::table;
+use keelfs_log::{DirectoryLock, StorageError};
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -167,7 +167,7 @@ pub fn remove_cluster(cluster: &ClusterDir) -> ExitResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::cluster::directory::ClusterConfig;
+    use crate::cluster::directory::ClusterConfig;
 
     #[test]
     fn only_files_of_the_cluster_are_deleted() {

@@ -10,10 +10,10 @@
 //! the draft: see `fs::commands::drafts`.
 
 use super::{attribute, directory_of};
-use crate::fs::Name;
-use crate::limits::XATTR_LIST_BYTES_MAX;
-use crate::machine::mounted_path::{link_to, mount_id};
-use crate::text::{plain, printable};
+use crate::mounted_path::{link_to, mount_id};
+use keelfs_base::limits::XATTR_LIST_BYTES_MAX;
+use keelfs_base::text::{plain, printable};
+use keelfs_fs::Name;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, XattrFlags, flistxattr, fremovexattr, fsetxattr, linkat};
 use rustix::io::Errno;
 use serde::Deserialize;

@@ -1,8 +1,8 @@
 //! Runs the command of `keelfs update` as a filter: it gets the old content of a file on standard input, and prints the
 //! new content. This also finds out whether the command has read its input.
 
-use crate::limits::STAGED_CONTENT_BYTES_MAX;
-use crate::text::{plain, printable, size};
+use keelfs_base::limits::STAGED_CONTENT_BYTES_MAX;
+use keelfs_base::text::{plain, printable, size};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::ffi::OsString;

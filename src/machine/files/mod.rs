@@ -17,10 +17,10 @@ mod swap;
 pub mod sync;
 pub mod update;
 
-use crate::client::TreePath;
-use crate::limits::XATTR_VALUE_BYTES_MAX;
-use crate::machine::console::shell_word;
-use crate::machine::mounted_path::{HINT_TIME, MountedPath, is_on_keelfs, local_path};
+use crate::console::shell_word;
+use crate::mounted_path::{HINT_TIME, MountedPath, is_on_keelfs, local_path};
+use keelfs_base::limits::XATTR_VALUE_BYTES_MAX;
+use keelfs_client::TreePath;
 use rustix::path::Arg;
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -11,9 +11,9 @@
 //! two halves, the update needs to block signals only for the short last step.
 
 use super::draft::Draft;
-use crate::fs::LogIndex;
-use crate::limits::XATTR_VALUE_BYTES_MAX;
-use crate::machine::mounted_path::link_to;
+use crate::mounted_path::link_to;
+use keelfs_base::limits::XATTR_VALUE_BYTES_MAX;
+use keelfs_fs::LogIndex;
 use rustix::fs::{AtFlags, CWD, XattrFlags, fgetxattr, fsetxattr, linkat, setxattr};
 use rustix::io::Errno;
 use std::fs::File;

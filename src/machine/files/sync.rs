@@ -2,8 +2,8 @@
 //! FUSE file system.
 
 use super::{check_on_keelfs, is_outside_mounts, not_on_keelfs, open};
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::text::{plain, printable};
+use crate::error::{Context, Exit, ExitError, ExitResult};
+use keelfs_base::text::{plain, printable};
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;

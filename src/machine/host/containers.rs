@@ -4,10 +4,9 @@
 //! [`LIST`], which names the units that use the mount, such as `docker.service`. These *listed* units start after the
 //! mount, and stop before it.
 
-use crate::durable;
-use crate::fuse;
-use crate::machine::error::{Context, ExitResult};
-use crate::machine::process::programs;
+use crate::error::{Context, ExitResult};
+use crate::process::programs;
+use keelfs_base::durable;
 use std::path::Path;
 
 /// The mount option with which a lost lock or change looks like something that programs already cope with: a crash.
@@ -63,7 +62,7 @@ pub fn hint() -> Option<String> {
 
 /// The options for containers that these comma-separated options lack. The administrator's own choice stays.
 pub fn missing_outage_options(options: &str) -> Vec<&'static str> {
-    let is_decided = fuse::split(options).iter().any(|option| option == OPTION || option == "norestart");
+    let is_decided = keelfs_fuse::split(options).iter().any(|option| option == OPTION || option == "norestart");
     if is_decided { Vec::new() } else { vec![OPTION] }
 }
 

@@ -8,9 +8,9 @@
 
 use super::workloads::namespace_of;
 use super::{manager, units};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::process::oom;
-use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
+use crate::error::{ExitError, ExitResult};
+use crate::process::oom;
+use crate::process::programs::{self, ANSWER_TIMEOUT};
 use humantime::format_rfc3339_nanos;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

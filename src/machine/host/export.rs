@@ -1,6 +1,6 @@
 //! What a mount shows, as fstab and the command line name it.
 
-use crate::net::NodeList;
+use keelfs_net::NodeList;
 use std::fmt;
 use std::str::FromStr;
 

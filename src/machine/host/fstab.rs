@@ -1,10 +1,10 @@
 //! The lines of `/etc/fstab` that show the tree: mounts of keelfs, and bind mounts of their directories.
 
 use super::export::Export;
-use crate::fuse::table::unescape;
-use crate::machine::settings;
-use crate::machine::settings::local::NODES;
-use crate::net::NodeList;
+use crate::settings;
+use crate::settings::local::NODES;
+use keelfs_fuse::table::unescape;
+use keelfs_net::NodeList;
 use std::path::PathBuf;
 
 pub const FSTAB: &str = "/etc/fstab";

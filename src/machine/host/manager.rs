@@ -1,9 +1,9 @@
 //! Requests to systemd about the units of keelfs and about the whole machine. No call here waits until a service or a
 //! mount has started or stopped; the module `units` has the calls that do.
 
-use crate::machine::error::ExitResult;
-use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
-use crate::machine::settings::local::SERVICE;
+use crate::error::ExitResult;
+use crate::process::programs::{self, ANSWER_TIMEOUT};
+use crate::settings::local::SERVICE;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;

@@ -11,7 +11,7 @@
 //! Each entry of a table has two paths: `path` is the mount point, and `root` is the directory of the mounted file
 //! system that appears there.
 
-use crate::fuse::table::MountInfo;
+use keelfs_fuse::table::MountInfo;
 use std::path::Path;
 
 /// The major and minor number of a mounted file system.

@@ -8,9 +8,9 @@
 
 use super::mount_table::{Device, MountTable};
 use super::workloads;
-use crate::fuse::table::MountInfo;
-use crate::machine::process::children::{Daemon, Service};
-use crate::{cgroup, proc};
+use crate::process::children::{Daemon, Service};
+use keelfs_base::{cgroup, proc};
+use keelfs_fuse::table::MountInfo;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

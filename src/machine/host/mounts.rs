@@ -6,14 +6,13 @@
 
 use super::export::TLS_OPTION;
 use super::fstab::{self, FstabLine};
-use crate::client;
-use crate::fuse::table::mounted_at;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::remote::Remote;
-use crate::machine::settings::local::members;
-use crate::machine::settings::{self, DATA_DIRECTORY};
-use crate::net::NodeList;
-use crate::node::DataDirectory;
+use crate::error::{ExitError, ExitResult};
+use crate::remote::Remote;
+use crate::settings::local::members;
+use crate::settings::{self, DATA_DIRECTORY};
+use keelfs_fuse::table::mounted_at;
+use keelfs_net::NodeList;
+use keelfs_node::DataDirectory;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use std::fs::File;
 use std::path::PathBuf;
@@ -56,7 +55,12 @@ pub fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
     let own = DataDirectory::read_identity(&data_of_node())?;
     // The package's settings name a certificate directory even on machines without a certificate, so check for the key.
     let keys = settings::path_of_package("tls").filter(|keys| keys.join("key.pem").exists());
-    Remote::to(client::look_up(&members(&own))?, own.cluster, client::load_keys(keys.as_deref())?, timeout)
+    Remote::to(
+        keelfs_client::look_up(&members(&own))?,
+        own.cluster,
+        keelfs_client::load_keys(keys.as_deref())?,
+        timeout,
+    )
 }
 
 /// The cluster of a line of fstab. If the line has no option `tls=`, `own_keys` is called with the line's nodes, and
@@ -70,8 +74,8 @@ pub fn cluster_of(
     // If the option `tls=` is repeated, the last one counts.
     let named = line.options.rsplit(',').find_map(|option| option.strip_prefix(TLS_OPTION));
     let directory = named.map(PathBuf::from).or_else(|| own_keys(&export.nodes));
-    let keys = client::load_keys(directory.as_deref())?;
+    let keys = keelfs_client::load_keys(directory.as_deref())?;
     // A line of fstab does not have the id of its cluster.
     let any_cluster = Uuid::nil();
-    Remote::to(client::look_up(&export.nodes)?, any_cluster, keys, timeout)
+    Remote::to(keelfs_client::look_up(&export.nodes)?, any_cluster, keys, timeout)
 }

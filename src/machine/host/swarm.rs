@@ -2,7 +2,7 @@
 //! manager of the swarm answers these requests; on a worker, they fail.
 
 use super::engines::{Container, Engine};
-use crate::machine::error::ExitResult;
+use crate::error::ExitResult;
 use std::time::Duration;
 
 /// How long to wait for the successor of a task. Swarm plans one as soon as it learns that the task has ended.

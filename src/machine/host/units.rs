@@ -7,8 +7,8 @@
 //! systemd itself uses the word "job" for a queued request to start or stop a unit. Such a request is called an *order*
 //! here.
 
-use crate::machine::error::ExitResult;
-use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
+use crate::error::ExitResult;
+use crate::process::programs::{self, ANSWER_TIMEOUT};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::process::Command;

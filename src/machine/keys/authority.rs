@@ -5,10 +5,10 @@
 //! certificate is never kept.
 
 use super::invitation::NAME;
-use crate::durable;
-use crate::machine::error::{Context, ExitResult};
-use crate::net::keys::{self, Ledger};
-use crate::net::{Limit, Role};
+use crate::error::{Context, ExitResult};
+use keelfs_base::durable;
+use keelfs_net::keys::{self, Ledger};
+use keelfs_net::{Limit, Role};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::fs::{self, Permissions};
 use std::io;

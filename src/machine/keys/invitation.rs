@@ -5,12 +5,12 @@
 //! contains the private key of the new machine, so no message may quote it.
 
 use super::paste;
-use crate::durable;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::host::containers;
-use crate::net::{Keys, NodeAddress};
+use crate::error::{Context, ExitError, ExitResult};
+use crate::host::containers;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keelfs_base::durable;
+use keelfs_net::{Keys, NodeAddress};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, File};

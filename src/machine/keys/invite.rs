@@ -6,13 +6,13 @@
 use super::authority::{Authority, StagingDirectory};
 use super::invitation::Invitation;
 use super::registry::Registry;
-use crate::durable;
-use crate::machine::error::{Context, ExitResult};
-use crate::machine::remote::Remote;
-use crate::machine::settings::local::Local;
-use crate::net::keys::invitation_entry;
-use crate::net::{Limit, Role};
-use crate::timing::MAJORITY_TIMEOUT;
+use crate::error::{Context, ExitResult};
+use crate::remote::Remote;
+use crate::settings::local::Local;
+use keelfs_base::durable;
+use keelfs_base::timing::MAJORITY_TIMEOUT;
+use keelfs_net::keys::invitation_entry;
+use keelfs_net::{Limit, Role};
 use std::path::Path;
 
 /// Creates an invitation, and returns it with the name of its certificate. Without a `name`, an unused one such as

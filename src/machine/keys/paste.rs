@@ -3,7 +3,7 @@
 //! A person who pastes does not close the input afterwards. So the reading also ends when the input pauses, if the
 //! invitation is complete by then.
 
-use crate::machine::console::warn;
+use crate::console::warn;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::{Result, stdin};

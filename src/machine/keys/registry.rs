@@ -8,14 +8,14 @@
 //! made without a connection to the cluster. So [`Registry::import`] sends those to the nodes too.
 
 use super::authority::Authority;
-use crate::machine::console::warn;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::remote::Remote;
-use crate::net::gossip::{self, GossipError};
-use crate::net::keys::{Entry, Ledger, LedgerPart, Serial, invitation_entry, ledger_of};
-use crate::net::{Keys, Link, NodeAddress, NodeId};
-use crate::raft::RosterEntry;
+use crate::console::warn;
+use crate::error::{ExitError, ExitResult};
+use crate::remote::Remote;
 use futures_util::future::join_all;
+use keelfs_net::gossip::{self, GossipError};
+use keelfs_net::keys::{Entry, Ledger, LedgerPart, Serial, invitation_entry, ledger_of};
+use keelfs_net::{Keys, Link, NodeAddress, NodeId};
+use keelfs_raft::RosterEntry;
 use std::time::{Duration, Instant};
 
 /// How long a node may take for one request, which includes a sync of its disk.

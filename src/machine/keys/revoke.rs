@@ -8,13 +8,13 @@
 
 use super::authority::Authority;
 use super::registry::{AskedNode, Registry};
-use crate::machine::console::warn;
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::remote::Remote;
-use crate::monitor::health::Readiness;
-use crate::net::NodeAddress;
-use crate::net::gossip::GossipError;
-use crate::net::keys::{Ledger, Serial, revoke_serials};
+use crate::console::warn;
+use crate::error::{Exit, ExitError, ExitResult};
+use crate::remote::Remote;
+use keelfs_monitor::health::Readiness;
+use keelfs_net::NodeAddress;
+use keelfs_net::gossip::GossipError;
+use keelfs_net::keys::{Ledger, Serial, revoke_serials};
 use std::path::{Path, PathBuf};
 
 /// The result of a revocation that has reached the cluster.

@@ -20,7 +20,7 @@
 use super::deadline::Deadline;
 use super::guard::{KILL_ALL, PASSED, STOPS, checked, mask_signals};
 use super::processes::{descendants, send};
-use crate::fuse::GUARD_NAME;
+use keelfs_fuse::GUARD_NAME;
 use rustix::process::{Signal, WaitOptions, WaitStatus, getpid, getppid, set_parent_process_death_signal};
 use std::ffi::{OsStr, OsString};
 use std::io::{ErrorKind, Result};

@@ -1,6 +1,6 @@
 //! The descendants of this process, as `/proc` shows them. `keelfs lock` finds the processes of its command this way.
 
-use crate::proc;
+use keelfs_base::proc;
 use procfs_core::FromRead;
 use procfs_core::process::Stat;
 use rustix::process::{Pid, Signal, kill_process};

@@ -11,11 +11,11 @@
 
 use super::guard::{KILL_ALL, PASSED, TERMINATE_ALL};
 use super::job::{Job, is_ignored};
-use crate::client::{Lock, TreePath};
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::proxy::since_boot;
-use crate::timing::LOCK_KILL_AHEAD;
+use crate::error::{Context, Exit, ExitError, ExitResult};
 use futures_util::future::select_all;
+use keelfs_base::timing::LOCK_KILL_AHEAD;
+use keelfs_client::{Lock, TreePath};
+use keelfs_proxy::since_boot;
 use rustix::process::Signal;
 use std::ffi::OsString;
 use std::time::Duration;

@@ -13,10 +13,10 @@
 
 use super::overlap::announced_devices;
 use super::probe::{self, Health};
-use crate::fuse::table::{MountEntry, mounted_at, parse_device};
-use crate::machine::host::mount_table::Device;
-use crate::machine::host::workloads::{self, DeviceUse};
-use crate::proc;
+use crate::host::mount_table::Device;
+use crate::host::workloads::{self, DeviceUse};
+use keelfs_base::proc;
+use keelfs_fuse::table::{MountEntry, mounted_at, parse_device};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -6,8 +6,8 @@
 //! the machine ends. It is reopened when its node leaves the cluster, and by `keelfs umount` unless the machine will
 //! mount there again.
 
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::text::plain;
+use crate::error::{Context, ExitError, ExitResult};
+use keelfs_base::text::plain;
 use rustix::fs::{
     CWD, IFlags, Mode, OFlags, XattrFlags, chmod, fchmod, fgetxattr, fremovexattr, fsetxattr, fstat, ioctl_getflags,
     ioctl_setflags, lstat, open, openat,

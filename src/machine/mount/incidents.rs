@@ -10,11 +10,11 @@
 //!   the cluster has received them.
 
 use super::restarts::Findings;
-use crate::fs::{Command, Credentials, Harm, HitProgram, SessionId};
-use crate::fuse::Fences;
-use crate::limits::{INCIDENTS_MAX, PROGRAM_NAME_BYTES_MAX, REPORTED_PROGRAMS_MAX};
-use crate::proxy::Proxy;
 use bytes::Bytes;
+use keelfs_base::limits::{INCIDENTS_MAX, PROGRAM_NAME_BYTES_MAX, REPORTED_PROGRAMS_MAX};
+use keelfs_fs::{Command, Credentials, Harm, HitProgram, SessionId};
+use keelfs_fuse::Fences;
+use keelfs_proxy::Proxy;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;

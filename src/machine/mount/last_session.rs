@@ -2,7 +2,7 @@
 //!
 //! After a power failure, a service asks for the lock that it held in the previous boot. The cluster cannot tell that
 //! the holder is dead, and would first give it time to reconnect. So the node's mount records its session in the data
-//! directory, and the next start of the node reports that session as [dead](crate::node::Node::end_dead_session).
+//! directory, and the next start of the node reports that session as [dead](keelfs_node::Node::end_dead_session).
 //!
 //! The record alone proves nothing: the data directory may have been copied or moved, and the mount may still run. So
 //! the record also names the mount's *place*: the cluster, the [computer], and the root directory. And while the mount
@@ -21,10 +21,10 @@
 //!
 //! Nothing here is synced, and no error is reported: with an old record or none, the cluster only waits as usual.
 
-use crate::fs::SessionId;
-use crate::machine::host::computer;
-use crate::proxy::Proxy;
-use crate::raft::pauses::until_next;
+use crate::host::computer;
+use keelfs_fs::SessionId;
+use keelfs_proxy::Proxy;
+use keelfs_raft::pauses::until_next;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;

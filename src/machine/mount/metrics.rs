@@ -1,9 +1,9 @@
 //! Serves the metrics of a mount over HTTP, if its options give an address for that.
 
-use crate::fuse::{Activity, MountOptions};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::monitor::metrics::{mount_metrics, route};
-use crate::monitor::{Options, Server};
+use crate::error::{ExitError, ExitResult};
+use keelfs_fuse::{Activity, MountOptions};
+use keelfs_monitor::metrics::{mount_metrics, route};
+use keelfs_monitor::{Options, Server};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;

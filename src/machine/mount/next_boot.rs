@@ -2,16 +2,16 @@
 
 use super::options::mount_options;
 use super::overlap::MountedDirectory;
-use crate::fuse::{self, MountOptions};
-use crate::machine::console::shell_word;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::host::export::TLS_OPTION;
-use crate::machine::host::fstab::{self, FstabLine};
-use crate::machine::host::mounts;
-use crate::machine::remote::Remote;
-use crate::machine::settings::local::Local;
-use crate::net::Keys;
+use crate::console::shell_word;
+use crate::error::{ExitError, ExitResult};
+use crate::host::export::TLS_OPTION;
+use crate::host::fstab::{self, FstabLine};
+use crate::host::mounts;
+use crate::remote::Remote;
+use crate::settings::local::Local;
 use futures_util::future::join_all;
+use keelfs_fuse::MountOptions;
+use keelfs_net::Keys;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ fn lines() -> Vec<FstabLine> {
 }
 
 fn options_of(line: &FstabLine) -> ExitResult<MountOptions> {
-    let mut options = fuse::split(&line.options);
+    let mut options = keelfs_fuse::split(&line.options);
     options.retain(|option| !option.starts_with(TLS_OPTION));
     mount_options(&options)
 }

@@ -1,12 +1,12 @@
 //! The options of a mount, with the defaults for this user.
 
-use crate::fuse::{self, BadOption, MountOptions};
-use crate::machine::error::{ExitError, ExitResult};
+use crate::error::{ExitError, ExitResult};
+use keelfs_fuse::{BadOption, MountOptions};
 
 /// Parses the arguments of `-o` for a mount beside a node.
 pub fn mount_options(argv: &[String]) -> ExitResult<MountOptions> {
     let mut options = defaults();
-    options.take(&fuse::split(&argv.join(","))).map_err(bad_option)?;
+    options.take(&keelfs_fuse::split(&argv.join(","))).map_err(bad_option)?;
     Ok(options)
 }
 
@@ -22,7 +22,7 @@ pub fn bad_option(option: BadOption) -> ExitError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::Exit;
+    use keelfs_node::Exit;
 
     #[test]
     fn a_bad_option_is_a_usage_error() {

@@ -15,10 +15,10 @@
 //!
 //! `/proc/net/unix` is parsed by hand, because the crate procfs fails if any socket has a name that is not UTF-8.
 
-use crate::fuse::MountOptions;
-use crate::fuse::table::{self, parse_device};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::host::mount_table::{Device, MountTable};
+use crate::error::{ExitError, ExitResult};
+use crate::host::mount_table::{Device, MountTable};
+use keelfs_fuse::MountOptions;
+use keelfs_fuse::table::{self, parse_device};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt;

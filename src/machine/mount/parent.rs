@@ -7,9 +7,9 @@
 //!
 //! A node also starts a serving process, but does not wait for reports, and so gets none.
 
-use crate::machine::console::raw;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::process::children::detach_from_terminal;
+use crate::console::raw;
+use crate::error::{Context, ExitError, ExitResult};
+use crate::process::children::detach_from_terminal;
 use serde::{Deserialize, Serialize};
 
 /// A progress report: one line of JSON on the standard output of the serving process. The two processes may be of

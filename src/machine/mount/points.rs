@@ -10,15 +10,15 @@
 
 use super::guard::{MountPoint, is_closed};
 use super::probe::{Health, health};
-pub use crate::fuse::Unmount;
-use crate::fuse::table::{is_automounted, mounted_at};
-use crate::fuse::{ForeignMarker, try_unmount};
-use crate::machine::console::{shell_word, warn};
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::host::{fstab, mounts};
-use crate::machine::process::programs;
-use crate::machine::process::within;
-use crate::timing::MOUNT_SYNC_TIMEOUT;
+use crate::console::{shell_word, warn};
+use crate::error::{Context, Exit, ExitError, ExitResult};
+use crate::host::{fstab, mounts};
+use crate::process::programs;
+use crate::process::within;
+use keelfs_base::timing::MOUNT_SYNC_TIMEOUT;
+pub use keelfs_fuse::Unmount;
+use keelfs_fuse::table::{is_automounted, mounted_at};
+use keelfs_fuse::{ForeignMarker, try_unmount};
 use rustix::fs::{Access, access};
 use std::path::{Path, PathBuf};
 

@@ -1,9 +1,9 @@
 //! Asks a mount whether it works. The request is made in a separate thread or process, because the mount may never
 //! reply.
 
-use crate::fuse::table::{MountEntry, mounted_at};
-use crate::machine::host::mount_table::Device;
-use crate::machine::process::within;
+use crate::host::mount_table::Device;
+use crate::process::within;
+use keelfs_fuse::table::{MountEntry, mounted_at};
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
 use rustix::io::Errno;

@@ -1,8 +1,8 @@
 //! Finds the [siblings](Siblings) of a running mount by their [announcements](super::overlap).
 
 use super::overlap::MountedDirectory;
-use crate::fuse::{Siblings, table};
-use crate::machine::host::mount_table::Device;
+use crate::host::mount_table::Device;
+use keelfs_fuse::{Siblings, table};
 use parking_lot::Mutex;
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;

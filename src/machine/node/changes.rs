@@ -1,11 +1,11 @@
 //! Asks the leader for a change of the members, and explains its answer.
 
-use crate::fs::Refusal;
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::remote::Remote;
-use crate::net::{NodeAddress, NodeId};
-use crate::proxy::Failure;
-use crate::raft::{Member, MemberChange, MemberChanged, Roster};
+use crate::error::{Exit, ExitError, ExitResult};
+use crate::remote::Remote;
+use keelfs_fs::Refusal;
+use keelfs_net::{NodeAddress, NodeId};
+use keelfs_proxy::Failure;
+use keelfs_raft::{Member, MemberChange, MemberChanged, Roster};
 
 /// Change the membership, and return the id of the node concerned. `what` names the change for errors, as in
 /// `remove node 3`.

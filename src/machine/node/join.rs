@@ -9,14 +9,14 @@
 //! The check comes first, because a member that can never start would have to be removed again.
 
 use super::changes::{change_members, no_member};
-use crate::machine::console::warn;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::remote::Remote;
-use crate::net::{NodeAddress, NodeId, answer_at, is_hopeless};
-use crate::node::{DataDirectory, InitOptions};
-use crate::raft::{MemberChange, NodeKind, RosterEntry, TargetRole};
-use crate::text::plain;
+use crate::console::warn;
+use crate::error::{ExitError, ExitResult};
+use crate::remote::Remote;
 use futures_util::future::join_all;
+use keelfs_base::text::plain;
+use keelfs_net::{NodeAddress, NodeId, answer_at, is_hopeless};
+use keelfs_node::{DataDirectory, InitOptions};
+use keelfs_raft::{MemberChange, NodeKind, RosterEntry, TargetRole};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;

@@ -4,19 +4,19 @@
 //! through this node, and the mount, if there is one, works. So the services that start after the node can use the tree
 //! at once.
 
-use crate::fs::{Query, SessionId};
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::mount::beside_node::{self, NodeMount};
-use crate::machine::mount::last_session;
-use crate::machine::mount::points::{self, is_usable};
-use crate::machine::process::runtime::block_on_one_thread;
-use crate::machine::turn::services;
-use crate::net::{DateError, Keys, keys};
-use crate::node::signals::Signals;
-use crate::node::{Claim, DataDirectory, NodeOptions, notify};
-use crate::proxy::Proxy;
-use crate::raft::Rewriting;
-use crate::server::report_units_down;
+use crate::error::{Context, Exit, ExitError, ExitResult};
+use crate::mount::beside_node::{self, NodeMount};
+use crate::mount::last_session;
+use crate::mount::points::{self, is_usable};
+use crate::process::runtime::block_on_one_thread;
+use crate::turn::services;
+use keelfs_fs::{Query, SessionId};
+use keelfs_net::{DateError, Keys, keys};
+use keelfs_node::signals::Signals;
+use keelfs_node::{Claim, DataDirectory, NodeOptions, notify};
+use keelfs_proxy::Proxy;
+use keelfs_raft::Rewriting;
+use keelfs_server::report_units_down;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

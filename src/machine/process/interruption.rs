@@ -1,6 +1,6 @@
 //! Keeps SIGINT, SIGTERM and SIGHUP from ending a subcommand that must not stop halfway.
 
-use crate::machine::error::{Context, ExitResult};
+use crate::error::{Context, ExitResult};
 use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

@@ -1,6 +1,6 @@
 //! Runs the programs of this machine, such as `systemctl` and `docker`, with a time limit.
 
-use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::error::{Context, ExitError, ExitResult};
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::ffi::OsString;
 use std::fs::File;

@@ -1,7 +1,7 @@
 //! The tokio runtime in which a subcommand runs.
 
-use crate::machine::error::{Context, ExitResult};
-use crate::telemetry::stalls;
+use crate::error::{Context, ExitResult};
+use keelfs_base::telemetry::stalls;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::runtime::Builder;

@@ -6,9 +6,9 @@
 //! of a file. In these two cases, the serving process also gets the argument `--log-to`, and writes its lines through a
 //! [`LogWriter`].
 
-use crate::machine::console::{is_journal, warn};
-use crate::machine::error::{Context, ExitResult};
-use crate::text::plain;
+use crate::console::{is_journal, warn};
+use crate::error::{Context, ExitResult};
+use keelfs_base::text::plain;
 use rustix::fs::fstat;
 use rustix::net::{Shutdown, shutdown};
 use std::ffi::{CString, OsStr, OsString};

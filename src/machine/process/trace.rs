@@ -10,9 +10,9 @@
 //! targets back to parts.
 
 use super::system_log::LogWriter;
-use crate::fuse::log_of_killed_caller;
-use crate::machine::console::is_journal;
-use crate::telemetry::lines::{self, Lines};
+use crate::console::is_journal;
+use keelfs_base::telemetry::lines::{self, Lines};
+use keelfs_fuse::log_of_killed_caller;
 use std::fmt as text;
 use std::fmt::Debug;
 use std::io::{Write, stderr};
@@ -28,8 +28,13 @@ use tracing_subscriber::util::SubscriberInitExt;
 const LOG_VARIABLE: &str = "KEELFS_LOG";
 /// Pairs of a part, as filters and log lines name it, and a target that belongs to the part. If a target belongs to
 /// several parts, log lines show the first one.
-const PARTS: [(&str, &str); 9] = [
-    ("keelfs::cli", "keelfs::machine"),
+const PARTS: [(&str, &str); 14] = [
+    ("keelfs::cli", "keelfs_machine"),
+    ("keelfs::client", "keelfs_client"),
+    ("keelfs::backup", "keelfs_backup"),
+    ("keelfs::gateway", "keelfs_gateway"),
+    ("keelfs::monitor", "keelfs_monitor"),
+    ("keelfs::node", "keelfs_node"),
     ("keelfs::telemetry", "keelfs_base::telemetry"),
     ("keelfs::log", "keelfs_log"),
     ("keelfs::net", "keelfs_net"),
@@ -227,7 +232,7 @@ mod tests {
         assert_eq!(new_lines(), ["<7>keelfs::raft::replica: a file keelfs_raft", "<6>keelfs::net: shown"]);
         assert_eq!(
             with_targets("keelfs::client,keelfs::cli=off".into()),
-            "keelfs::client,keelfs::cli=off,keelfs::machine=off"
+            "keelfs::client,keelfs_client,keelfs::cli=off,keelfs_machine=off"
         );
         assert_eq!(with_targets("keelfs::server".into()), "keelfs::server,keelfs_server");
     }

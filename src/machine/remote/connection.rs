@@ -8,12 +8,12 @@
 //! 2. Before its first request, the `Remote` asks the nodes for their cluster, and *chooses* one. Later requests go
 //!    only to nodes of the chosen cluster.
 
-use crate::client::{self, Chosen, NODES_VARIABLE, choose_cluster, look_up, no_response};
-use crate::machine::console::warn;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::settings::local::Local;
-use crate::net::Keys;
-use crate::proxy::ClusterClient;
+use crate::console::warn;
+use crate::error::{Context, ExitError, ExitResult};
+use crate::settings::local::Local;
+use keelfs_client::{Chosen, NODES_VARIABLE, choose_cluster, look_up, no_response};
+use keelfs_net::Keys;
+use keelfs_proxy::ClusterClient;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -62,7 +62,7 @@ impl Remote {
             ))
         })?;
         let addresses = look_up(&nodes)?;
-        let keys = client::load_keys(local.keys(keys).as_deref())?;
+        let keys = keelfs_client::load_keys(local.keys(keys).as_deref())?;
         Remote::to(addresses, cluster, keys, timeout)
     }
 
@@ -106,7 +106,7 @@ impl Remote {
     /// Asks the nodes for their cluster, and uses only that cluster from then on. If no node has answered, but one may
     /// be running and slow, this succeeds without choosing. The caller can then wait for that node through the initial
     /// client, and the next call asks again.
-    pub async fn choose_cluster(&self) -> client::Result {
+    pub async fn choose_cluster(&self) -> keelfs_client::Result {
         if self.chosen.get().is_some() {
             return Ok(());
         }

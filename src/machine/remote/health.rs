@@ -5,12 +5,12 @@
 //! have noticed yet. Only a query that a majority confirms proves that the cluster works.
 
 use super::connection::{LEADER_TIMEOUT, Remote};
-use crate::fs::{Query, Refusal};
-use crate::machine::error::ExitResult;
-use crate::monitor::health::{NodeReport, Overview, Readiness, Watch, gather_members};
-use crate::proxy::{Failure, Proxy};
-use crate::raft::Roster;
-use crate::timing::MAJORITY_TIMEOUT;
+use crate::error::ExitResult;
+use keelfs_base::timing::MAJORITY_TIMEOUT;
+use keelfs_fs::{Query, Refusal};
+use keelfs_monitor::health::{NodeReport, Overview, Readiness, Watch, gather_members};
+use keelfs_proxy::{Failure, Proxy};
+use keelfs_raft::Roster;
 use std::time::{Duration, Instant};
 
 impl Remote {

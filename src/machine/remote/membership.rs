@@ -5,10 +5,10 @@
 //! If no leader responds, the first roster is used, so that the members can be listed even during an outage.
 
 use super::connection::{LEADER_TIMEOUT, Remote};
-use crate::machine::error::ExitResult;
-use crate::net::{NodeAddress, NodeId};
-use crate::proxy::{ClusterClient, Failure};
-use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
+use crate::error::ExitResult;
+use keelfs_net::{NodeAddress, NodeId};
+use keelfs_proxy::{ClusterClient, Failure};
+use keelfs_raft::{MemberChange, MemberChanged, MemberError, Roster};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -7,10 +7,10 @@
 //! the nodes of the others fail. Only the requests for the status and the clock still reach those nodes.
 
 use super::connection::Remote;
-use crate::fs::LogIndex;
-use crate::net::{NodeAddress, NodeId};
-use crate::proxy::NodeStatus;
-use crate::text::plain;
+use keelfs_base::text::plain;
+use keelfs_fs::LogIndex;
+use keelfs_net::{NodeAddress, NodeId};
+use keelfs_proxy::NodeStatus;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -5,11 +5,11 @@
 //! which tells the administrator what the session is for.
 
 use super::connection::{LEADER_TIMEOUT, Remote};
-use crate::client::{self, TreePath};
-use crate::fs::{SessionEntry, SessionId};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::net::Keys;
-use crate::proxy::{Failure, Proxy, ask};
+use crate::error::{ExitError, ExitResult};
+use keelfs_client::TreePath;
+use keelfs_fs::{SessionEntry, SessionId};
+use keelfs_net::Keys;
+use keelfs_proxy::{Failure, Proxy, ask};
 use std::time::Instant;
 
 const SESSIONS_PER_REQUEST: u32 = 1000;
@@ -30,19 +30,19 @@ impl Remote {
 
     /// A proxy whose session has this purpose as its label.
     pub fn proxy(&self, purpose: &str) -> Proxy {
-        client::Client::with_session(self.client(), purpose, self.timeout).proxy
+        keelfs_client::Client::with_session(self.client(), purpose, self.timeout).proxy
     }
 
     /// A client for access by path. It opens a session when it first needs one, and the caller must then close the
     /// client, as [`Remote::with_tree`] does. A subcommand that only reads metadata needs no session.
-    pub async fn tree(&self) -> ExitResult<client::Client> {
+    pub async fn tree(&self) -> ExitResult<keelfs_client::Client> {
         self.check_access().await?;
-        Ok(client::Client::with_session(self.client(), &purpose(), self.timeout))
+        Ok(keelfs_client::Client::with_session(self.client(), &purpose(), self.timeout))
     }
 
     /// Use the tree, and end the session afterwards. If the work fails on full disks, the error also says how much
     /// space snapshots take.
-    pub async fn with_tree<T>(&self, work: impl AsyncFnOnce(&client::Client) -> ExitResult<T>) -> ExitResult<T> {
+    pub async fn with_tree<T>(&self, work: impl AsyncFnOnce(&keelfs_client::Client) -> ExitResult<T>) -> ExitResult<T> {
         let tree = self.tree().await?;
         let mut result = work(&tree).await;
         if let Err(ExitError { message, .. }) = &mut result
@@ -57,7 +57,10 @@ impl Remote {
 
     /// Like [`Remote::with_tree`], for a subcommand that runs for long. The user may have named only one node, which
     /// may fail at any moment, so the client first learns the addresses of all members.
-    pub async fn with_all_nodes<T>(&self, work: impl AsyncFnOnce(&client::Client) -> ExitResult<T>) -> ExitResult<T> {
+    pub async fn with_all_nodes<T>(
+        &self,
+        work: impl AsyncFnOnce(&keelfs_client::Client) -> ExitResult<T>,
+    ) -> ExitResult<T> {
         self.check_access().await?;
         // Learning the members is optional, so it gets only a short time. If it fails, the client keeps its addresses.
         self.client().learn_members(self.deadline().min(Instant::now() + LEADER_TIMEOUT)).await;
@@ -78,7 +81,7 @@ fn purpose() -> String {
 }
 
 /// All sessions, the oldest first.
-pub async fn all_sessions(tree: &client::Client) -> Result<Vec<SessionEntry>, Failure> {
+pub async fn all_sessions(tree: &keelfs_client::Client) -> Result<Vec<SessionEntry>, Failure> {
     let mut all: Vec<SessionEntry> = Vec::new();
     loop {
         // The ids of sessions begin above 0.

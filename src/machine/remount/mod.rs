@@ -18,12 +18,12 @@
 mod mounts;
 mod users;
 
-use crate::machine::console::warn;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::host::mounts::REMOUNT_LOCK;
-use crate::machine::process::interruption::Interruption;
-use crate::machine::settings::local::Local;
-use crate::machine::turn::{self, Awaited, Exemption, Permission};
+use crate::console::warn;
+use crate::error::{Context, ExitError, ExitResult};
+use crate::host::mounts::REMOUNT_LOCK;
+use crate::process::interruption::Interruption;
+use crate::settings::local::Local;
+use crate::turn::{self, Awaited, Exemption, Permission};
 use mounts::Mounts;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use std::fs::{File, OpenOptions};

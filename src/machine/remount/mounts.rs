@@ -11,28 +11,27 @@
 //! This command asks the node and systemd to make the new mounts, as at boot. If the command started their processes
 //! itself, they would belong to the administrator's login.
 
-use crate::fuse;
-use crate::fuse::table::MountInfo;
-use crate::machine::console::warn;
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::host::export::TLS_OPTION;
-use crate::machine::host::fstab::{FSTAB, FstabLine};
-use crate::machine::host::manager::{self, NODE_UNIT};
-use crate::machine::host::mount_table::MountTable;
-use crate::machine::host::{self, units};
-use crate::machine::mount::metrics;
-use crate::machine::mount::next_boot;
-use crate::machine::mount::options::mount_options;
-use crate::machine::mount::points::{self, Found, Unmount};
-use crate::machine::process::children::{Daemon, Service};
-use crate::machine::process::programs;
-use crate::machine::remote::Remote;
-use crate::machine::settings::SETTINGS;
-use crate::machine::settings::local::Local;
-use crate::net::Keys;
-use crate::node::check_keys;
-use crate::proxy::{Failure, ask};
-use crate::timing::{MAJORITY_TIMEOUT_LONG, MOUNT_END_TIMEOUT};
+use crate::console::warn;
+use crate::error::{Context, Exit, ExitError, ExitResult};
+use crate::host::export::TLS_OPTION;
+use crate::host::fstab::{FSTAB, FstabLine};
+use crate::host::manager::{self, NODE_UNIT};
+use crate::host::mount_table::MountTable;
+use crate::host::{self, units};
+use crate::mount::metrics;
+use crate::mount::next_boot;
+use crate::mount::options::mount_options;
+use crate::mount::points::{self, Found, Unmount};
+use crate::process::children::{Daemon, Service};
+use crate::process::programs;
+use crate::remote::Remote;
+use crate::settings::SETTINGS;
+use crate::settings::local::Local;
+use keelfs_base::timing::{MAJORITY_TIMEOUT_LONG, MOUNT_END_TIMEOUT};
+use keelfs_fuse::table::MountInfo;
+use keelfs_net::Keys;
+use keelfs_node::check_keys;
+use keelfs_proxy::{Failure, ask};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -118,7 +117,7 @@ impl Mounts {
             check_node(local).await?;
         }
         for line in self.lines.iter().filter(|line| !line.is_bind()) {
-            check_options(&fuse::split(&line.options), FSTAB)?;
+            check_options(&keelfs_fuse::split(&line.options), FSTAB)?;
             let remote = host::mounts::cluster_of(line, |nodes| local.keys_for(nodes), MAJORITY_TIMEOUT_LONG)?;
             check_cluster(&remote, &line.export().map_err(ExitError::failed)?.path).await?;
         }
@@ -271,7 +270,7 @@ async fn check_node(local: &Local) -> ExitResult {
         return Err(ExitError::failed(why));
     }
     let settings = local.settings_of_service().ok_or_else(|| ExitError::setup(format!("cannot read {SETTINGS}")))?;
-    check_options(&fuse::split(&settings.options.join(",")), SETTINGS)?;
+    check_options(&keelfs_fuse::split(&settings.options.join(",")), SETTINGS)?;
     let keys = settings.tls.as_deref().map(Keys::load).transpose()?;
     check_keys(keys.as_ref())?;
     check_cluster(&host::mounts::cluster_of_node(MAJORITY_TIMEOUT_LONG)?, "/").await
@@ -296,8 +295,8 @@ fn unmount(point: &Path) -> ExitResult {
     // The mount may be gone already, because the kernel can propagate an earlier unmount to other mount points (see
     // "shared subtrees" in mount_namespaces(7)).
     while !is_missing(point) {
-        let is_unmounted =
-            fuse::try_unmount(point, Unmount::Clean).context(|| format!("cannot unmount {}", point.display()))?;
+        let is_unmounted = keelfs_fuse::try_unmount(point, Unmount::Clean)
+            .context(|| format!("cannot unmount {}", point.display()))?;
         if is_unmounted {
             break;
         }

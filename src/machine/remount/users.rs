@@ -10,15 +10,15 @@
 //! is not enough that a process of a service uses a mount: that process may be a login under sshd, or a job under cron.
 
 use super::mounts::Mounts;
-use crate::machine::console::{shell_word, warn};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::host::containers::must_keep_running;
-use crate::machine::host::engines::{self, Container, Engine};
-use crate::machine::host::manager::{self, NODE_UNIT};
-use crate::machine::host::mount_users::{self, MountUser};
-use crate::machine::host::swarm;
-use crate::machine::host::units::{self, Unit};
-use crate::proc;
+use crate::console::{shell_word, warn};
+use crate::error::{ExitError, ExitResult};
+use crate::host::containers::must_keep_running;
+use crate::host::engines::{self, Container, Engine};
+use crate::host::manager::{self, NODE_UNIT};
+use crate::host::mount_users::{self, MountUser};
+use crate::host::swarm;
+use crate::host::units::{self, Unit};
+use keelfs_base::proc;
 use std::time::{Duration, Instant};
 
 /// How long all services may take to stop, or to start. Each has its own limit too.

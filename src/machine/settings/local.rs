@@ -5,11 +5,11 @@
 //! nodes in [`NODES`] instead.
 
 use super::{SETTINGS, Settings};
-use crate::client::KEYS_VARIABLE;
-use crate::machine::console::shell_word;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::net::{NodeAddress, NodeList};
-use crate::node::DataDirectory;
+use crate::console::shell_word;
+use crate::error::{Context, ExitError, ExitResult};
+use keelfs_client::KEYS_VARIABLE;
+use keelfs_net::{NodeAddress, NodeList};
+use keelfs_node::DataDirectory;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};

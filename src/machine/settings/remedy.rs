@@ -6,9 +6,9 @@
 
 use super::SETTINGS;
 use super::local::other_members;
-use crate::machine::console::shell_word;
-use crate::machine::error::{Exit, ExitError};
-use crate::node::DataDirectory;
+use crate::console::shell_word;
+use crate::error::{Exit, ExitError};
+use keelfs_node::DataDirectory;
 use std::path::Path;
 
 /// The remedy for a machine that no longer knows its cluster.

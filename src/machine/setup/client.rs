@@ -11,13 +11,12 @@
 
 use super::machine::Machine;
 use super::options;
-use crate::durable;
-use crate::fuse;
-use crate::machine::error::{Context, ExitResult};
-use crate::machine::host::export::TLS_OPTION;
-use crate::machine::host::fstab::{self, FSTAB, FstabLine, TYPE_PREFIX};
-use crate::machine::settings::local::NODES;
-use crate::net::NodeList;
+use crate::error::{Context, ExitResult};
+use crate::host::export::TLS_OPTION;
+use crate::host::fstab::{self, FSTAB, FstabLine, TYPE_PREFIX};
+use crate::settings::local::NODES;
+use keelfs_base::durable;
+use keelfs_net::NodeList;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::unix::fs::MetadataExt;
@@ -101,7 +100,7 @@ fn with_nodes(text: &str, nodes: &NodeList) -> Option<String> {
 
 /// The line with the wanted options added. `None`: it lacks none.
 fn with_options(text: &str, wanted: &[String]) -> Option<String> {
-    let missing = options::addable(&fuse::split(&FstabLine::parse(text)?.options), wanted);
+    let missing = options::addable(&keelfs_fuse::split(&FstabLine::parse(text)?.options), wanted);
     if missing.is_empty() {
         return None;
     }
@@ -167,7 +166,7 @@ mod tests {
         assert_eq!(renamed(" a,b:/w\\040w\t/a keelfs ro\n").unwrap(), " b:7700,c:7700:/w\\040w\t/a keelfs ro\n");
         assert_eq!(renamed("keelfs#b /a fuse ro").unwrap(), "keelfs#b:7700,c:7700 /a fuse ro");
         assert_eq!(renamed("c,b:7700:/ /a keelfs ro"), None);
-        let wanted = fuse::split("write-behind,hard,restart");
+        let wanted = keelfs_fuse::split("write-behind,hard,restart");
         let extended = with_options("a:/ /a  keelfs  write-behind,soft  0 0\n", &wanted).unwrap();
         assert_eq!(extended, "a:/ /a  keelfs  write-behind,soft,restart  0 0\n");
         assert_eq!(with_options(&extended, &wanted), None);

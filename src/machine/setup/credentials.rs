@@ -5,12 +5,12 @@
 //! change the role or the scope of a certificate that is in use.
 
 use super::machine::Machine;
-use crate::machine::console::warn;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::keys::authority::StagingDirectory;
-use crate::machine::keys::invitation::Invitation;
-use crate::machine::process::children::reload_all;
-use crate::net::Keys;
+use crate::console::warn;
+use crate::error::{ExitError, ExitResult};
+use crate::keys::authority::StagingDirectory;
+use crate::keys::invitation::Invitation;
+use crate::process::children::reload_all;
+use keelfs_net::Keys;
 
 /// The chosen certificate. Setup first uses it to connect to the cluster and to make its checks. If a check fails, or
 /// the user interrupts, the machine must be unchanged. So a new certificate stays in memory until

@@ -5,14 +5,14 @@
 //! first, with all checks and without any change. The caller carries it out when it has saved its settings.
 
 use super::machine::Machine;
-use crate::machine::console::warn;
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::node::changes::{change_members, find_member};
-use crate::machine::node::join::{NewRole, RESERVE_FIRST, check_address, init_reserved, new_node};
-use crate::machine::remote::Remote;
-use crate::net::{NodeAddress, NodeId};
-use crate::raft::{MemberChange, NodeKind, TargetRole};
-use crate::timing::MAJORITY_TIMEOUT_LONG;
+use crate::console::warn;
+use crate::error::{Exit, ExitError, ExitResult};
+use crate::node::changes::{change_members, find_member};
+use crate::node::join::{NewRole, RESERVE_FIRST, check_address, init_reserved, new_node};
+use crate::remote::Remote;
+use keelfs_base::timing::MAJORITY_TIMEOUT_LONG;
+use keelfs_net::{NodeAddress, NodeId};
+use keelfs_raft::{MemberChange, NodeKind, TargetRole};
 
 /// A reinstalled machine has lost its nightly backups' settings and its cron job. Nothing else would tell the owner.
 const REMINDER: &str = "if the former machine made nightly backups, turn them on again with `keelfs nightly on` \

@@ -5,19 +5,18 @@
 //! with another mount point. The changes stay in memory until [`Machine::save`].
 
 use super::options;
-use crate::durable;
-use crate::fuse;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::host::{containers, fstab};
-use crate::machine::keys::authority::entries;
-use crate::machine::keys::invitation::{Invitation, NAME};
-use crate::machine::mount::options::mount_options;
-use crate::machine::mount::points::{self, Found};
-use crate::machine::remote::Remote;
-use crate::machine::settings::local::{Local, NODES};
-use crate::machine::settings::{self, DATA_DIRECTORY, MOUNT_POINT, SETTINGS, Settings, remedy};
-use crate::net::NodeAddress;
-use crate::node::DataDirectory;
+use crate::error::{Context, ExitError, ExitResult};
+use crate::host::{containers, fstab};
+use crate::keys::authority::entries;
+use crate::keys::invitation::{Invitation, NAME};
+use crate::mount::options::mount_options;
+use crate::mount::points::{self, Found};
+use crate::remote::Remote;
+use crate::settings::local::{Local, NODES};
+use crate::settings::{self, DATA_DIRECTORY, MOUNT_POINT, SETTINGS, Settings, remedy};
+use keelfs_base::durable;
+use keelfs_net::NodeAddress;
+use keelfs_node::DataDirectory;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
@@ -157,7 +156,7 @@ impl Machine {
     /// Takes the options of the inviting machine, unless the administrator has declined them with `-o defaults`.
     fn inherit_options(&mut self, invitation: &Invitation) {
         if !self.options.iter().any(|option| option == "defaults") {
-            let mut offered = fuse::split(&invitation.options);
+            let mut offered = keelfs_fuse::split(&invitation.options);
             // These show deleted files to other users. Each machine must choose that for itself.
             offered.retain(|option| option.strip_prefix("snapshots=").is_none_or(|who| matches!(who, "root" | "off")));
             self.inherited_options = self.add_options(&offered);

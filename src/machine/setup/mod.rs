@@ -18,13 +18,13 @@ pub mod options;
 mod progress;
 mod start;
 
-use crate::machine::console::{shell_word, warn};
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::keys::invitation::Invitation;
-use crate::machine::mount::points::is_usable;
-use crate::net::NodeId;
-use crate::node::witness;
-use crate::raft::{FailureTolerance, TargetRole};
+use crate::console::{shell_word, warn};
+use crate::error::{Exit, ExitError, ExitResult};
+use crate::keys::invitation::Invitation;
+use crate::mount::points::is_usable;
+use keelfs_net::NodeId;
+use keelfs_node::witness;
+use keelfs_raft::{FailureTolerance, TargetRole};
 use machine::{Choices, Machine};
 use std::time::{Duration, Instant};
 

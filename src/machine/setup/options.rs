@@ -5,8 +5,8 @@
 //!
 //! All other options stay on their machine, because they name its addresses, files or memory, or grant rights there.
 
-use crate::fuse::{self, MountOptions};
-use crate::machine::host::fstab;
+use crate::host::fstab;
+use keelfs_fuse::MountOptions;
 
 /// The names of the shared options. The names in one row make the same choice.
 const SHARED: [&[&str]; 11] = [
@@ -27,7 +27,7 @@ const SHARED: [&[&str]; 11] = [
 /// `/etc/fstab`, which the administrator may have edited since the setup.
 pub fn of_this_machine(of_settings: &[String]) -> Vec<String> {
     let line = fstab::lines_of_client().into_iter().min_by_key(|line| line.has("noauto"));
-    fuse::split(&line.map_or_else(|| of_settings.join(","), |line| line.options))
+    keelfs_fuse::split(&line.map_or_else(|| of_settings.join(","), |line| line.options))
 }
 
 /// The shared ones among these options.
@@ -37,7 +37,7 @@ pub fn shared(options: &[String]) -> Vec<String> {
 
 /// The shared options of `wanted` that can be added to `own`, because `own` has made no choice about them.
 pub fn addable(own: &[String], wanted: &[String]) -> Vec<String> {
-    let own = fuse::split(&own.join(","));
+    let own = keelfs_fuse::split(&own.join(","));
     let is_open = |option: &String| own.iter().all(|chosen| row_of(chosen) != row_of(option));
     // Options of different rows can conflict too, such as `sync` and `write-behind`. The parser knows which do.
     let fits = |option: &String| {
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn the_choices_of_a_machine_stay() {
-        let added = |own, wanted| addable(&fuse::split(own), &fuse::split(wanted)).join(",");
+        let added = |own, wanted| addable(&keelfs_fuse::split(own), &keelfs_fuse::split(wanted)).join(",");
         let wanted = "write-behind=15s,snapshots=off,restart,allow_suid,metrics=127.0.0.1:9710";
         assert_eq!(added("tls=/keys", wanted), "write-behind=15s,snapshots=off,restart");
         assert_eq!(added("write-behind,snapshots=all", wanted), "restart");

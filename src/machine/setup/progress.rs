@@ -1,9 +1,9 @@
 //! While `keelfs setup` waits for a new node, this shows how much of the cluster's data the node has copied.
 
 use super::machine::Machine;
-use crate::machine::console::Progress;
-use crate::monitor::health::gather;
-use crate::net::NodeId;
+use crate::console::Progress;
+use keelfs_monitor::health::gather;
+use keelfs_net::NodeId;
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 

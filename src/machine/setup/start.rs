@@ -2,9 +2,9 @@
 
 use super::client::add_to_fstab;
 use super::machine::Machine;
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::host::manager;
-use crate::machine::mount::points::{self, Found};
+use crate::error::{Context, Exit, ExitError, ExitResult};
+use crate::host::manager;
+use crate::mount::points::{self, Found};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 

@@ -6,7 +6,7 @@
 //! service is ordered after `keelfs-await@.service`, whose process waits like any other.
 
 use super::quadlets;
-use crate::machine::host::mount_table::MountTable;
+use crate::host::mount_table::MountTable;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 

@@ -10,11 +10,11 @@
 //! before that unit.
 
 use super::{conditions, quadlets};
-use crate::machine::error::{Context, ExitResult};
-use crate::machine::host::containers;
-use crate::machine::host::fstab::{self, FstabLine};
-use crate::machine::host::manager::{self, NODE_UNIT, SHUTDOWN_UNIT};
-use crate::machine::settings;
+use crate::error::{Context, ExitResult};
+use crate::host::containers;
+use crate::host::fstab::{self, FstabLine};
+use crate::host::manager::{self, NODE_UNIT, SHUTDOWN_UNIT};
+use crate::settings;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;

@@ -11,12 +11,12 @@
 //! A node opens its own notice before it reads those of the others. So of two nodes that stop together, at least one
 //! knows of the other, and they cannot both rely on each other for the majority.
 
-use crate::client::Client;
-use crate::machine::remote::{Remote, all_sessions};
-use crate::monitor::health::Readiness;
-use crate::monitor::notice::Notice;
-use crate::proxy::{Failure, Proxy};
-use crate::timing::MAJORITY_TIMEOUT_LONG;
+use crate::remote::{Remote, all_sessions};
+use keelfs_base::timing::MAJORITY_TIMEOUT_LONG;
+use keelfs_client::Client;
+use keelfs_monitor::health::Readiness;
+use keelfs_monitor::notice::Notice;
+use keelfs_proxy::{Failure, Proxy};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 

@@ -16,12 +16,12 @@ pub mod remount;
 pub mod shutdown;
 mod survivors;
 
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::host::{manager, mounts};
-use crate::machine::settings::local::Local;
-use crate::monitor::health;
-use crate::node::DataDirectory;
-use crate::timing::MAJORITY_TIMEOUT;
+use crate::error::{ExitError, ExitResult};
+use crate::host::{manager, mounts};
+use crate::settings::local::Local;
+use keelfs_base::timing::MAJORITY_TIMEOUT;
+use keelfs_monitor::health;
+use keelfs_node::DataDirectory;
 
 /// Runs after the node's service has stopped. Disables the service if the node has left its cluster.
 pub fn retire_if_removed(local: &Local) -> ExitResult {

@@ -7,13 +7,13 @@
 //! While nothing is mounted at a mount point, programs must not write to the local directory at that path. To prevent
 //! that, keelfs *closes* the directory: it makes the directory inaccessible, which lasts beyond the next boot.
 
-use crate::fuse::table::mounted_at;
-use crate::machine::error::ExitResult;
-use crate::machine::host::fstab::{self, FstabLine};
-use crate::machine::host::manager;
-use crate::machine::mount::overlap::is_announced;
-use crate::machine::mount::points::{self, Found, Unmount};
-use crate::machine::mount::probe::{self, Health};
+use crate::error::ExitResult;
+use crate::host::fstab::{self, FstabLine};
+use crate::host::manager;
+use crate::mount::overlap::is_announced;
+use crate::mount::points::{self, Found, Unmount};
+use crate::mount::probe::{self, Health};
+use keelfs_fuse::table::mounted_at;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -16,19 +16,19 @@
 //! No step is skipped because an earlier one has failed: each saves something that the others do not.
 
 use super::{majority, survivors};
-use crate::fuse::table;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::host::{fstab, manager, mounts};
-use crate::machine::mount::points::{self, Found};
-use crate::machine::process::children::{self, Daemon, Service};
-use crate::machine::remote::Remote;
-use crate::machine::settings::SETTINGS;
-use crate::monitor::notice::Notice;
-use crate::net::{NodeId, NodeList};
-use crate::node::DataDirectory;
-use crate::proxy::Proxy;
-use crate::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
+use crate::error::{ExitError, ExitResult};
+use crate::host::{fstab, manager, mounts};
+use crate::mount::points::{self, Found};
+use crate::process::children::{self, Daemon, Service};
+use crate::remote::Remote;
+use crate::settings::SETTINGS;
 use futures_util::future::join_all;
+use keelfs_base::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
+use keelfs_fuse::table;
+use keelfs_monitor::notice::Notice;
+use keelfs_net::{NodeId, NodeList};
+use keelfs_node::DataDirectory;
+use keelfs_proxy::Proxy;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;

@@ -5,9 +5,9 @@
 //! systemd would send these programs the same signals, but only after all units have stopped. By then the mounts are
 //! gone, and the programs could no longer save their data.
 
-use crate::machine::host::mount_table::MountTable;
-use crate::machine::host::mount_users::{self, MountUser};
-use crate::machine::host::units;
+use crate::host::mount_table::MountTable;
+use crate::host::mount_users::{self, MountUser};
+use crate::host::units;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

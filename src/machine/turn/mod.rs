@@ -36,17 +36,17 @@ pub mod services;
 
 pub use rule::{Exemption, Obstacle};
 
-use crate::fs::SessionId;
-use crate::machine::console::has_lost_reader;
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::host::{manager, mounts};
-use crate::machine::process::children::{Daemon, Service};
-use crate::machine::remote::{Remote, all_sessions};
-use crate::monitor::notice::Notice;
-use crate::net::NodeId;
-use crate::node::DataDirectory;
-use crate::proxy::Proxy;
-use crate::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
+use crate::console::has_lost_reader;
+use crate::error::{Exit, ExitError, ExitResult};
+use crate::host::{manager, mounts};
+use crate::process::children::{Daemon, Service};
+use crate::remote::{Remote, all_sessions};
+use keelfs_base::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
+use keelfs_fs::SessionId;
+use keelfs_monitor::notice::Notice;
+use keelfs_net::NodeId;
+use keelfs_node::DataDirectory;
+use keelfs_proxy::Proxy;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 

@@ -9,15 +9,15 @@
 //! From then on, that notice keeps the other machines waiting until the node is down.
 
 use super::{Awaited, cluster, open_notices};
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::host::{manager, mounts};
-use crate::machine::process::interruption::Interruption;
-use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
-use crate::monitor::notice::Notice;
-use crate::net::NodeId;
-use crate::node::DataDirectory;
-use crate::proxy::Proxy;
-use crate::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
+use crate::error::{Context, Exit, ExitError, ExitResult};
+use crate::host::{manager, mounts};
+use crate::process::interruption::Interruption;
+use crate::process::programs::{self, ANSWER_TIMEOUT};
+use keelfs_base::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
+use keelfs_monitor::notice::Notice;
+use keelfs_net::NodeId;
+use keelfs_node::DataDirectory;
+use keelfs_proxy::Proxy;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};

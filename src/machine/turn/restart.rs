@@ -9,12 +9,12 @@
 //! all nodes run an earlier release.
 
 use super::{Awaited, Exemption, Permission, cluster, running_node};
-use crate::machine::console::warn;
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::host::manager::{self, NODE_UNIT};
-use crate::machine::process::programs;
-use crate::monitor::health::TO_RESTART_IN_TURN;
-use crate::net::{NodeId, Release};
+use crate::console::warn;
+use crate::error::{Exit, ExitError, ExitResult};
+use crate::host::manager::{self, NODE_UNIT};
+use crate::process::programs;
+use keelfs_monitor::health::TO_RESTART_IN_TURN;
+use keelfs_net::{NodeId, Release};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;

@@ -6,12 +6,12 @@
 //!
 //! A *roster* is the list of the members, as one node knows it. Only the leader's roster says which members respond.
 
-use crate::fs::SessionId;
-use crate::machine::error::ExitError;
-use crate::monitor::health::{NodeReport, Readiness};
-use crate::monitor::notice::Notice;
-use crate::net::{NodeAddress, NodeId};
-use crate::raft::Roster;
+use crate::error::ExitError;
+use keelfs_fs::SessionId;
+use keelfs_monitor::health::{NodeReport, Readiness};
+use keelfs_monitor::notice::Notice;
+use keelfs_net::{NodeAddress, NodeId};
+use keelfs_raft::Roster;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -158,8 +158,8 @@ impl fmt::Display for Obstacle {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::monitor::health::tests::{down, report};
-    use crate::raft::{Member, RosterEntry};
+    use keelfs_monitor::health::samples::{down, report};
+    use keelfs_raft::{Member, RosterEntry};
 
     /// The leader's roster of these voters, and of the learner 9.
     pub fn roster(voters: NodeId) -> Roster {

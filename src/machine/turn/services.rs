@@ -9,15 +9,15 @@
 //! Deliberately absent: clients. They take no turns, and nobody can ask them.
 
 use super::rule::{Obstacle, name};
-use crate::machine::error::ExitResult;
-use crate::machine::host::manager::{self, NODE_UNIT};
-use crate::machine::host::{mounts, units};
-use crate::machine::remote::Remote;
-use crate::monitor::health::NodeReport;
-use crate::net::NodeId;
-use crate::raft::Roster;
-use crate::timing::MAJORITY_TIMEOUT;
+use crate::error::ExitResult;
+use crate::host::manager::{self, NODE_UNIT};
+use crate::host::{mounts, units};
+use crate::remote::Remote;
 use futures_util::future::join_all;
+use keelfs_base::timing::MAJORITY_TIMEOUT;
+use keelfs_monitor::health::NodeReport;
+use keelfs_net::NodeId;
+use keelfs_raft::Roster;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;

@@ -3,7 +3,7 @@
 use super::losses::SECONDS_MAX;
 use super::problem::Problem;
 use super::series::{flagged, labelled};
-use crate::monitor::{label, names};
+use crate::{label, names};
 use serde::Serialize;
 use std::time::{Duration, UNIX_EPOCH};
 

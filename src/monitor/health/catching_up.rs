@@ -1,10 +1,10 @@
 //! The progress of a node that has joined or was away, and now copies the data that it lacks from the other nodes.
 
 use super::series::of_member;
-use crate::monitor::names;
-use crate::net::NodeId;
-use crate::raft::CatchUp;
-use crate::text::size;
+use crate::names;
+use keelfs_base::text::size;
+use keelfs_net::NodeId;
+use keelfs_raft::CatchUp;
 
 /// The progress of a member, from its own metrics or the leader's. `None`: it lacks little or nothing.
 pub fn parse(metrics: &str, member: NodeId) -> Option<CatchUp> {

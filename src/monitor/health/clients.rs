@@ -5,9 +5,9 @@
 
 use super::problem::Problem;
 use super::report::NodeReport;
-use crate::fs::{Activity, ClientActivity, ClientKind, Load};
-use crate::net::Release;
-use crate::text::printable;
+use keelfs_base::text::printable;
+use keelfs_fs::{Activity, ClientActivity, ClientKind, Load};
+use keelfs_net::Release;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -115,8 +115,8 @@ pub fn old_mounts(clients: &[ClientReport], nodes: &[NodeReport]) -> Option<Prob
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::{MountProfile, SessionId};
-    use crate::monitor::health::tests::report;
+    use crate::health::samples::report;
+    use keelfs_fs::{MountProfile, SessionId};
 
     #[test]
     fn only_mounts_that_are_older_than_a_node_are_named() {

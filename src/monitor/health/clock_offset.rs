@@ -1,6 +1,6 @@
 //! How far the clock of a node is from that of the machine that asks.
 
-use crate::proxy::ClusterClient;
+use keelfs_proxy::ClusterClient;
 use serde::Serialize;
 use std::fmt;
 use std::net::SocketAddr;

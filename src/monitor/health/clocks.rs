@@ -5,8 +5,8 @@
 use super::clock_offset::ClockOffset;
 use super::problem::Problem;
 use super::report::NodeReport;
-use crate::fs::CLOCK_SKEW_NS_MAX;
-use crate::net::NodeId;
+use keelfs_fs::CLOCK_SKEW_NS_MAX;
+use keelfs_net::NodeId;
 use std::time::Duration;
 
 /// File times keep their order across a change of leader if the two clocks differ by at most [`CLOCK_SKEW_NS_MAX`].

@@ -6,7 +6,7 @@
 
 use super::problem::Problem;
 use super::report::{NodeReport, newest};
-use crate::fs::{FORMAT, FORMAT_FLOOR};
+use keelfs_fs::{FORMAT, FORMAT_FLOOR};
 
 /// What each format above the floor has brought, in order.
 const FEATURES: [&str; (FORMAT - FORMAT_FLOOR) as usize] = ["expiries that are safe in moves, links and transactions"];

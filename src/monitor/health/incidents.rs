@@ -9,8 +9,8 @@
 
 use super::losses::seconds_of;
 use super::problem::Problem;
-use crate::fs::Incident;
-use crate::text::printable;
+use keelfs_base::text::printable;
+use keelfs_fs::Incident;
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -3,7 +3,7 @@
 
 use super::problem::Problem;
 use super::report::NodeReport;
-use crate::net::{NodeAddress, NodeId};
+use keelfs_net::{NodeAddress, NodeId};
 use std::collections::BTreeMap;
 
 /// A link counts as down when all probes have failed for so long. A single probe may fail under load.

@@ -4,8 +4,8 @@
 //! loss is *pending*: nothing is lost if the mount returns in time. If its session ends, the unsent changes are lost.
 
 use super::problem::{NOTICE_TIME, Problem, Severity};
-use crate::fs::{Loss, LossCause, Timestamp};
-use crate::text::{printable, unicode};
+use keelfs_base::text::{printable, unicode};
+use keelfs_fs::{Loss, LossCause, Timestamp};
 use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

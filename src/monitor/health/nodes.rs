@@ -6,9 +6,9 @@
 use super::links::mtu_test;
 use super::problem::{Problem, Severity};
 use super::report::NodeReport;
-use crate::monitor::metrics::MOUNT_IS_SILENT;
-use crate::raft::{Roster, RosterEntry, ScrubStatus, TargetRole};
-use crate::text::size;
+use crate::metrics::MOUNT_IS_SILENT;
+use keelfs_base::text::size;
+use keelfs_raft::{Roster, RosterEntry, ScrubStatus, TargetRole};
 use std::collections::BTreeSet;
 
 /// A disk with a smaller share of free space needs attention, unless it has [`AMPLE_BYTES`] left.

@@ -1,6 +1,6 @@
 //! One thing that needs attention, and the verdict that follows from all of them.
 
-use crate::net::NodeId;
+use keelfs_net::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl ClusterHealth {
     }
 
     /// The first words of a summary.
-    pub(crate) fn verdict(self) -> &'static str {
+    pub fn verdict(self) -> &'static str {
         match self {
             ClusterHealth::Healthy => "healthy",
             ClusterHealth::Attention => "needs attention",
@@ -66,20 +66,20 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub(crate) fn warning(name: &'static str, what: impl Into<String>, advice: impl Into<String>) -> Problem {
+    pub fn warning(name: &'static str, what: impl Into<String>, advice: impl Into<String>) -> Problem {
         Problem { name, severity: Severity::Warning, node: None, what: what.into(), advice: advice.into() }
     }
 
-    pub(crate) fn critical(name: &'static str, what: impl Into<String>, advice: impl Into<String>) -> Problem {
+    pub fn critical(name: &'static str, what: impl Into<String>, advice: impl Into<String>) -> Problem {
         Problem { severity: Severity::Critical, ..Problem::warning(name, what, advice) }
     }
 
-    pub(crate) fn notice(name: &'static str, what: impl Into<String>, advice: impl Into<String>) -> Problem {
+    pub fn notice(name: &'static str, what: impl Into<String>, advice: impl Into<String>) -> Problem {
         Problem { severity: Severity::Notice, ..Problem::warning(name, what, advice) }
     }
 
     /// The same problem, as that of one node.
-    pub(crate) fn at(self, node: NodeId) -> Problem {
+    pub fn at(self, node: NodeId) -> Problem {
         Problem { node: Some(node), ..self }
     }
 

@@ -16,9 +16,9 @@ use super::problem::{ClusterHealth, Problem};
 use super::readiness::Readiness;
 use super::report::{NodeReport, leader, newest};
 use super::setup::setup;
-use crate::limits::SESSIONS_MAX;
-use crate::raft::Roster;
-use crate::text::size;
+use keelfs_base::limits::SESSIONS_MAX;
+use keelfs_base::text::size;
+use keelfs_raft::Roster;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 

@@ -2,7 +2,7 @@
 //! so that none of them shows old data. Each node reports on its own lease, and on those of its clients.
 
 use super::series::{number, value};
-use crate::monitor::names;
+use crate::names;
 use serde::Serialize;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

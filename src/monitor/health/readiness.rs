@@ -12,8 +12,8 @@
 
 use super::links::{FailingLink, failing_links};
 use super::report::{NodeReport, leader};
-use crate::net::NodeId;
-use crate::raft::{Roster, RosterEntry};
+use keelfs_net::NodeId;
+use keelfs_raft::{Roster, RosterEntry};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,7 +83,7 @@ impl Readiness {
     }
 
     /// Whether a link between two ready voters is down.
-    pub(crate) fn lacks_link(&self) -> bool {
+    pub fn lacks_link(&self) -> bool {
         self.down_links().next().is_some()
     }
 

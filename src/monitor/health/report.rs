@@ -13,16 +13,16 @@ use super::readers::ReadersReport;
 use super::series::{self, reason, value};
 use super::snapshots::SnapshotsReport;
 use super::witnesses::WitnessReport;
-use crate::monitor::names;
-use crate::net::{NodeAddress, NodeId};
-use crate::proxy::NodeStatus;
-use crate::raft::{CatchUp, Comparison, ScrubStatus};
+use crate::names;
+use keelfs_net::{NodeAddress, NodeId};
+use keelfs_proxy::NodeStatus;
+use keelfs_raft::{CatchUp, Comparison, ScrubStatus};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-pub type KeysReport = crate::net::keys::Summary;
+pub type KeysReport = keelfs_net::keys::Summary;
 
 /// A node counts as behind if it lacks so many of the leader's entries. A smaller lag may last only for a moment.
 const LAG_ENTRIES: u64 = 5000;
@@ -273,7 +273,7 @@ impl NodeReport {
 
     /// Whether the node cannot use its data directory, or lacks a file that its next start needs. Such a node may
     /// report a full disk too, but deleting files would not help.
-    pub(crate) fn has_storage_fault(&self) -> bool {
+    pub fn has_storage_fault(&self) -> bool {
         self.data_missing.is_some() || self.disk_unusable.is_some()
     }
 }

@@ -9,8 +9,8 @@
 //!
 //! A node of an earlier release lacks the newer series, so every value may be missing.
 
-use crate::monitor::label;
-use crate::net::NodeId;
+use crate::label;
+use keelfs_net::NodeId;
 use std::collections::BTreeMap;
 
 /// The value of one series in the text `metrics`. `series` is the name, with the labels if there are any.

@@ -7,14 +7,14 @@
 use super::formats;
 use super::problem::Problem;
 use super::report::{KeysReport, NodeReport};
-use crate::net::NodeId;
-use crate::net::keys::EXPIRY_WARNING;
+use keelfs_net::NodeId;
+use keelfs_net::keys::EXPIRY_WARNING;
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 /// How to restart a node that an upgrade of the package has left running. Machines take *turns* to restart their nodes,
 /// so that the cluster keeps its majority.
-pub(crate) const TO_RESTART_IN_TURN: &str = "run `dpkg-reconfigure keelfs` on its machine, which waits for the turn again. \
+pub const TO_RESTART_IN_TURN: &str = "run `dpkg-reconfigure keelfs` on its machine, which waits for the turn again. \
                                              `systemctl restart keelfs` does not wait, and may pause all machines";
 
 /// All problems with certificates, and with the format.
@@ -89,6 +89,6 @@ fn groups(keys: &[(NodeId, KeysReport)], digest_of: impl Fn(&KeysReport) -> List
 }
 
 /// A node whose program was replaced while it ran. Only a command on the node's machine can find that out.
-pub(crate) fn old_program(node: NodeId) -> Problem {
+pub fn old_program(node: NodeId) -> Problem {
     Problem::notice("old-program", "it runs another program than the installed one", TO_RESTART_IN_TURN).at(node)
 }

@@ -5,9 +5,9 @@
 
 use super::problem::Problem;
 use super::series::{labelled, number};
-use crate::limits::BODY_BYTES_MAX;
-use crate::monitor::{label, names};
-use crate::text::size;
+use crate::{label, names};
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_base::text::size;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -13,12 +13,12 @@ use super::report::{NodeReport, leader, newest};
 use super::series::number;
 use super::snapshots::SnapshotsReport;
 use super::work::{Rates, Work};
-use crate::fs::Activity;
-use crate::monitor::names;
-use crate::net::NodeId;
-use crate::proxy::ClusterClient;
-use crate::raft::Roster;
-use crate::text::printable;
+use crate::names;
+use keelfs_base::text::printable;
+use keelfs_fs::Activity;
+use keelfs_net::NodeId;
+use keelfs_proxy::ClusterClient;
+use keelfs_raft::Roster;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -58,17 +58,17 @@ pub struct Overview {
 
 impl Overview {
     /// A problem as one line, with the name of its machine.
-    pub(crate) fn describe(&self, problem: &Problem) -> String {
+    pub fn describe(&self, problem: &Problem) -> String {
         printable(problem.with_label(|id| self.report(id).map(NodeReport::label)).as_bytes())
     }
 
-    pub(crate) fn report(&self, id: NodeId) -> Option<&NodeReport> {
+    pub fn report(&self, id: NodeId) -> Option<&NodeReport> {
         self.nodes.iter().map(|node| &node.report).find(|report| report.id == id)
     }
 
     /// Add a problem that only the caller's machine can see. That may worsen `state`. The summary begins with the
     /// words for that state, such as "healthy", so these words are replaced too.
-    pub(crate) fn add_problem(&mut self, problem: Problem) {
+    pub fn add_problem(&mut self, problem: Problem) {
         self.problems.push(problem);
         self.problems.sort_by_key(|problem| problem.severity);
         let state = ClusterHealth::of(&self.problems);
@@ -78,7 +78,7 @@ impl Overview {
 
     /// Mark the cluster as unavailable. This is for a caller whose own request has reached no majority, although the
     /// reports of the nodes may look healthy.
-    pub(crate) fn note_missing_majority(&mut self) {
+    pub fn note_missing_majority(&mut self) {
         if self.state != ClusterHealth::Unavailable {
             self.state = ClusterHealth::Unavailable;
             self.summary = "unavailable".into();
@@ -108,7 +108,7 @@ pub struct Member {
     pub name: String,
     pub voter: bool,
     /// A voter on which the majority cannot [rely](Readiness).
-    pub(crate) unready: bool,
+    pub unready: bool,
     pub rates: Option<Rates>,
 }
 
@@ -159,7 +159,7 @@ impl Watch {
     }
 
     /// Take a sample of the members in `roster`, which may come from any node.
-    pub(crate) async fn sample_of(&mut self, mut roster: Roster, addresses: BTreeMap<NodeId, SocketAddr>) -> Overview {
+    pub async fn sample_of(&mut self, mut roster: Roster, addresses: BTreeMap<NodeId, SocketAddr>) -> Overview {
         let (reports, metrics) = gather_members(&self.client, &roster, addresses.clone()).await;
         // Only the leader's roster says which nodes the leader reaches, so it replaces the given one. The leader is
         // also asked for the activity: the recent changes, by client and by path.

@@ -5,9 +5,9 @@
 //! its disk fills up.
 
 use super::series::{number, of_member};
-use crate::monitor::names;
-use crate::net::NodeId;
-use crate::text::size;
+use crate::names;
+use keelfs_base::text::size;
+use keelfs_net::NodeId;
 use serde::Serialize;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

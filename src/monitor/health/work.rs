@@ -5,7 +5,7 @@
 //! not counted.
 
 use super::series::{value, with_label};
-use crate::monitor::{label, names};
+use crate::{label, names};
 use serde::Serialize;
 use std::ops::AddAssign;
 use std::time::Duration;

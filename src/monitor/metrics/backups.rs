@@ -4,9 +4,9 @@
 //! node can report them. Each metric has one value for each such machine.
 
 use super::text::Writer;
-use crate::backup::nightly::record::{NightlyRecord, Records};
-use crate::fs::{Answer, Ino, Query, State};
-use crate::monitor::{label, names};
+use crate::{label, names};
+use keelfs_backup::nightly::record::{NightlyRecord, Records};
+use keelfs_fs::{Answer, Ino, Query, State};
 use std::fmt::Result;
 use std::time::{SystemTime, UNIX_EPOCH};
 

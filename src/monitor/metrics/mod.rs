@@ -7,7 +7,7 @@
 //! | `process` | what both report about their process |
 //! | `backups`, `network`, `own_mount`, `snapshots`, `storage`, `upkeep` | further parts of a node's report |
 //!
-//! Counting happens where the work is done ([`crate::telemetry::timings`]). All other values are read when somebody
+//! Counting happens where the work is done ([`keelfs_base::telemetry::timings`]). All other values are read when somebody
 //! asks.
 //!
 //! Decision: there are no labels for paths, users or clients, because Prometheus keeps a series for each value of a
@@ -26,8 +26,8 @@ mod upkeep;
 
 pub use mount::mount_metrics;
 pub use node::NodeMetrics;
-pub(crate) use own_mount::{MOUNT_IS_SILENT, MountProcess, OwnMount, report_own_mount};
-pub(crate) use storage::StorageFault;
+pub use own_mount::{MOUNT_IS_SILENT, MountProcess, OwnMount, report_own_mount};
+pub use storage::StorageFault;
 
 use axum::Router;
 use axum::http::header::CONTENT_TYPE;

@@ -2,7 +2,7 @@
 
 use super::process;
 use super::text::text;
-use crate::fuse::Activity;
+use keelfs_fuse::Activity;
 use std::sync::Arc;
 
 /// The current metrics of a mount, as text. `activity` has the counters that the mount updates while it works.

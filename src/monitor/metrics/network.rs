@@ -1,8 +1,8 @@
 //! The metrics of the network around a node: links that are down, and far readers that delay changes.
 
 use super::text::Writer;
-use crate::monitor::{label, names};
-use crate::raft::{FarReaders, Replica};
+use crate::{label, names};
+use keelfs_raft::{FarReaders, Replica};
 use std::fmt::Result;
 
 pub fn write(writer: &mut Writer, replica: &Replica) -> Result {

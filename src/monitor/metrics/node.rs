@@ -7,16 +7,16 @@
 use super::storage::StorageFault;
 use super::text::{Writer, text};
 use super::{backups, network, own_mount, process, snapshots, upkeep};
-use crate::fs::{Answer, FORMAT, Query, State, Usage};
-use crate::monitor::notice::Notice;
-use crate::monitor::{label, names};
-use crate::net::Keys;
-use crate::net::keys::Summary;
-use crate::proxy::NodeStatus;
-use crate::raft::{Gauges, Replica, ReplicaStatus, compute, is_format_held};
-use crate::server::Traffic;
-use crate::telemetry::timings::Timings;
-use crate::timing::LEADERLESS_TIME;
+use crate::notice::Notice;
+use crate::{label, names};
+use keelfs_base::telemetry::timings::Timings;
+use keelfs_base::timing::LEADERLESS_TIME;
+use keelfs_fs::{Answer, FORMAT, Query, State, Usage};
+use keelfs_net::Keys;
+use keelfs_net::keys::Summary;
+use keelfs_proxy::NodeStatus;
+use keelfs_raft::{Gauges, Replica, ReplicaStatus, compute, is_format_held};
+use keelfs_server::Traffic;
 use std::collections::BTreeSet;
 use std::fmt::Result;
 use std::path::PathBuf;
@@ -70,7 +70,7 @@ impl NodeMetrics {
 
     /// Also report the size of the disk that has this directory, and the result of the check, which may wait for that
     /// disk.
-    pub(crate) fn with_disk(
+    pub fn with_disk(
         self,
         data_directory: PathBuf,
         check: impl Fn() -> std::result::Result<(), StorageFault> + Send + Sync + 'static,
@@ -79,7 +79,7 @@ impl NodeMetrics {
     }
 
     /// Also report how often the node has crashed lately.
-    pub(crate) fn with_crashes(self, crashes: impl Fn() -> u64 + Send + Sync + 'static) -> NodeMetrics {
+    pub fn with_crashes(self, crashes: impl Fn() -> u64 + Send + Sync + 'static) -> NodeMetrics {
         NodeMetrics { crashes: Arc::new(crashes), ..self }
     }
 
@@ -324,7 +324,7 @@ fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Re
 fn write_behind(writer: &mut Writer, state: &State) -> Result {
     // This only lists the delegations. The `Cause` is merely copied into each item, for callers that go on to recall
     // the delegations, so any value will do here.
-    let lent = state.delegations_below(crate::fs::Ino::ROOT, crate::fs::Cause::View);
+    let lent = state.delegations_below(keelfs_fs::Ino::ROOT, keelfs_fs::Cause::View);
     // `Some(true)`: the delegation exists, and another client waits for its end.
     let awaited = lent.iter().filter(|entry| state.is_recalled(entry.delegation) == Some(true)).count();
     writer.gauge("keelfs_delegations", "Mounts that hold delegations for write-behind", lent.len() as u64)?;

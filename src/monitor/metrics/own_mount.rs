@@ -6,19 +6,19 @@
 //! session has ended. A mount that no program has used yet has no session, so a hang of such a mount stays unnoticed.
 
 use super::text::Writer;
-use crate::client::session_label;
-use crate::fs::{Answer, LogIndex, Query, SessionEntry, SessionId, State};
-use crate::monitor::names;
-use crate::monitor::silence::is_silent;
+use crate::names;
+use crate::silence::is_silent;
+use keelfs_client::session_label;
+use keelfs_fs::{Answer, LogIndex, Query, SessionEntry, SessionId, State};
 use parking_lot::Mutex;
 use std::fmt::Result;
 use std::sync::OnceLock;
 
 /// The reason that [`names::MOUNT_DOWN`] gives for a mount that hangs.
-pub(crate) const MOUNT_IS_SILENT: &str = "its process runs, but no longer answers the cluster";
+pub const MOUNT_IS_SILENT: &str = "its process runs, but no longer answers the cluster";
 
 /// What the node's process knows of its mount.
-pub(crate) enum OwnMount {
+pub enum OwnMount {
     /// The mount has failed, for this reason.
     Down(String),
     /// The mount has a running process, which may work or hang.
@@ -28,7 +28,7 @@ pub(crate) enum OwnMount {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct MountProcess {
+pub struct MountProcess {
     pub pid: u32,
     /// The node found this process running, and has not started it.
     pub is_older_than_node: bool,
@@ -37,7 +37,7 @@ pub(crate) struct MountProcess {
 type Check = Box<dyn Fn() -> OwnMount + Send + Sync>;
 
 /// Tells what has become of the mount. The code that supervises the mount sets this function. That code runs in the
-/// node's process, but cannot pass the function through the [`Node`](crate::node::Node), which knows nothing of mounts.
+/// node's process, but cannot pass the function through the `Node`, which knows nothing of mounts.
 static CHECK: OnceLock<Check> = OnceLock::new();
 /// The last mount process that was seen with a session.
 static LAST_SEEN: Mutex<Option<SeenProcess>> = Mutex::new(None);
@@ -50,7 +50,7 @@ struct SeenProcess {
 }
 
 /// Lets the metrics report the state of the mount. `check` must not wait for the mount.
-pub(crate) fn report_own_mount(check: impl Fn() -> OwnMount + Send + Sync + 'static) {
+pub fn report_own_mount(check: impl Fn() -> OwnMount + Send + Sync + 'static) {
     CHECK.get_or_init(|| Box::new(check));
 }
 

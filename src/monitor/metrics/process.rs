@@ -2,8 +2,8 @@
 //! Prometheus use. A value that cannot be read from /proc is taken as 0.
 
 use super::text::Writer;
-use crate::proc;
-use crate::telemetry::{lines, stalls};
+use keelfs_base::proc;
+use keelfs_base::telemetry::{lines, stalls};
 use procfs_core::FromRead;
 use procfs_core::process::Stat;
 use rustix::process::{Resource, getrlimit};
@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const CLOCK_TICK_MS: u64 = 10;
 
 pub fn write(writer: &mut Writer) -> Result {
-    writer.info("keelfs_build", "The version of the program", &[("version", env!("KEELFS_VERSION"))])?;
+    writer.info("keelfs_build", "The version of the program", &[("version", crate::VERSION)])?;
     let help = "The longest time for which the tasks of this process did not run";
     writer.gauge("keelfs_longest_stall_seconds", help, stalls::longest().as_secs_f64())?;
     writer.counter(

@@ -1,10 +1,10 @@
 //! The metrics of the snapshots of the tree.
 
 use super::text::Writer;
-use crate::fs::{Ino, LogIndex, SnapshotEntry, SnapshotSize};
-use crate::monitor::{label, names};
-use crate::raft::{Replica, compute};
-use crate::text::unicode;
+use crate::{label, names};
+use keelfs_base::text::unicode;
+use keelfs_fs::{Ino, LogIndex, SnapshotEntry, SnapshotSize};
+use keelfs_raft::{Replica, compute};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Result;

@@ -1,11 +1,11 @@
 //! The two metrics for faults of the data directory, which would stop the node at a later write or at its next start.
 
 use super::text::Writer;
-use crate::monitor::names;
+use crate::names;
 use std::fmt::Result;
 
 /// A fault of the data directory. The text is for the operator, and names the file or the directory.
-pub(crate) enum StorageFault {
+pub enum StorageFault {
     /// The next start would lack a file.
     Missing(String),
     /// The files may be complete, but the node could not read or create one.

@@ -1,8 +1,8 @@
 //! Writes metrics in the text format of Prometheus.
 
-use crate::monitor::label;
-use crate::telemetry::timings::Histogram;
-use crate::text::printable;
+use crate::label;
+use keelfs_base::telemetry::timings::Histogram;
+use keelfs_base::text::printable;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType;

@@ -2,8 +2,8 @@
 //! scrubbing, which reads the stored data to find damage.
 
 use super::text::Writer;
-use crate::monitor::{label, names};
-use crate::raft::{CatchUp, Replica};
+use crate::{label, names};
+use keelfs_raft::{CatchUp, Replica};
 use std::fmt::Result;
 
 pub fn write(writer: &mut Writer, replica: &Replica) -> Result {

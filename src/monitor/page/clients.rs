@@ -5,14 +5,14 @@
 
 use super::files::{Denied, is_listed_for_all};
 use super::json::{encoded, json};
-use crate::client::Client;
-use crate::fs::{Ino, LockEntry, LockMode, LockStatus, SessionEntry, SessionId};
-use crate::monitor::health::{self, clients::ClientReport};
-use crate::monitor::silence::is_silent;
-use crate::proxy::ask::{self, LockedFiles};
-use crate::text::printable;
+use crate::health::{self, clients::ClientReport};
+use crate::silence::is_silent;
 use axum::extract::State;
 use axum::response::Response;
+use keelfs_base::text::printable;
+use keelfs_client::Client;
+use keelfs_fs::{Ino, LockEntry, LockMode, LockStatus, SessionEntry, SessionId};
+use keelfs_proxy::ask::{self, LockedFiles};
 use serde_json::{Value, json};
 
 /// The most rows of each table. The commands `sessions`, `locks` and `quota` list all.
@@ -61,7 +61,7 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
     // These rows have no paths. `public_path` would have to look up a delegated path, and such a query waits for the
     // mount that has the delegation. That mount may hang.
     let mut delegation_rows = Vec::new();
-    for delegation in tree.ask(crate::proxy::ask::delegations()).await? {
+    for delegation in tree.ask(keelfs_proxy::ask::delegations()).await? {
         delegation_rows.push(json!({
             "client": label_of(delegation.session, &sessions),
             "inodes": delegation.inodes,

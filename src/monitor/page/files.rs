@@ -12,11 +12,6 @@
 //! do all that the status page may do.
 
 use super::json::{encoded, json};
-use crate::client::{Client, Error, ErrorKind, Reader, TreePath};
-use crate::fs::{Attributes, DirectoryEntry, FileKind, Ino, Name};
-use crate::limits::{BODY_BYTES_MAX, PAGE_ENTRIES_MAX};
-use crate::proxy::{Failure, ask};
-use crate::text::printable;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -24,6 +19,11 @@ use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::stream;
+use keelfs_base::limits::{BODY_BYTES_MAX, PAGE_ENTRIES_MAX};
+use keelfs_base::text::printable;
+use keelfs_client::{Client, Error, ErrorKind, Reader, TreePath};
+use keelfs_fs::{Attributes, DirectoryEntry, FileKind, Ino, Name};
+use keelfs_proxy::{Failure, ask};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use serde::Serialize;
 

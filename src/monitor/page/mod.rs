@@ -18,7 +18,6 @@ mod files;
 mod json;
 
 use super::health::{Overview, Watch};
-use crate::proxy::{ClusterClient, Proxy};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -27,6 +26,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
 use json::{encoded, json};
+use keelfs_proxy::{ClusterClient, Proxy};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -41,7 +41,7 @@ const TREE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 /// The routes of the page. `client` asks each node for its status, for the overview. `proxy` queries the tree, for the
 /// other routes with data.
 pub fn routes(client: ClusterClient, proxy: Proxy) -> Router {
-    let tree = crate::client::Client::new(proxy, TREE_TIMEOUT);
+    let tree = keelfs_client::Client::new(proxy, TREE_TIMEOUT);
     let cache = Arc::new(Mutex::new(OverviewCache { watch: Watch::new(client), text: None }));
     Router::new()
         .route("/", get(document))

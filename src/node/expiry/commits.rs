@@ -15,9 +15,9 @@
 //!
 //! After a break, the commits count as steady again at once. After a downtime, they do so when [`GRACE`] has passed.
 
-use crate::fs::ClusterTime;
-use crate::limits::SESSION_TTL_NS;
-use crate::timing::{ALL_RENEWED_TIME, COMMIT_BREAK_TIME};
+use keelfs_base::limits::SESSION_TTL_NS;
+use keelfs_base::timing::{ALL_RENEWED_TIME, COMMIT_BREAK_TIME};
+use keelfs_fs::ClusterTime;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -98,7 +98,7 @@ impl Commits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::timing::TICK_INTERVAL;
+    use keelfs_base::timing::TICK_INTERVAL;
     use std::cell::Cell;
     use tokio::time::sleep;
 

@@ -8,9 +8,9 @@
 //! * A file expires soon. Its remaining time is shown as of the last entry, and should be nearly right.
 //! * A member has just *caught up* with the log. It needs a fresh entry, for the reason given in `tick_interval`.
 
-use crate::fs::{ClusterTime, SessionId, State};
-use crate::net::NodeId;
-use crate::timing::{IDLE_SILENCE_MAX, TICK_INTERVAL};
+use keelfs_base::timing::{IDLE_SILENCE_MAX, TICK_INTERVAL};
+use keelfs_fs::{ClusterTime, SessionId, State};
+use keelfs_net::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

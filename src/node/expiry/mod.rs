@@ -37,13 +37,13 @@ mod tests;
 
 pub(super) use commits::POLL_INTERVAL;
 
-use crate::fs::{ClusterTime, Command, LogIndex, Refusal, Request, State};
-use crate::raft::Replica;
-use crate::raft::pauses::until_next;
 use bytes::Bytes;
 use commits::Commits;
 use futures_util::future::join_all;
 use idle::IdleSessions;
+use keelfs_fs::{ClusterTime, Command, LogIndex, Refusal, Request, State};
+use keelfs_raft::Replica;
+use keelfs_raft::pauses::until_next;
 use sessions::SessionCheck;
 use std::collections::BTreeSet;
 use std::time::Duration;

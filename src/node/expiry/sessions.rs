@@ -22,9 +22,9 @@
 
 use super::commits::Commits;
 use super::idle::IdleSessions;
-use crate::fs::{COURTESY_NS, ClusterTime, SessionId, State};
-use crate::limits::SESSION_TTL_NS;
-use crate::timing::{ALL_RENEWED_TIME, IDLE_RENEWAL_INTERVAL, IDLE_SILENCE_MAX};
+use keelfs_base::limits::SESSION_TTL_NS;
+use keelfs_base::timing::{ALL_RENEWED_TIME, IDLE_RENEWAL_INTERVAL, IDLE_SILENCE_MAX};
+use keelfs_fs::{COURTESY_NS, ClusterTime, SessionId, State};
 use std::time::Duration;
 use tokio::time::Instant;
 

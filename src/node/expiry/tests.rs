@@ -1,8 +1,8 @@
 //! What the leader proposes for sessions that have fallen silent.
 
 use super::*;
-use crate::fs::{Reply, SessionId, Stamp, Timestamp};
-use crate::timing::{ALL_RENEWED_TIME, TICK_INTERVAL};
+use keelfs_base::timing::{ALL_RENEWED_TIME, TICK_INTERVAL};
+use keelfs_fs::{Reply, SessionId, Stamp, Timestamp};
 
 fn stamp(index: u64, cluster: ClusterTime) -> Stamp {
     Stamp { index: LogIndex(index), cluster, wall: Timestamp { seconds: index as i64, nanos: 0 } }
@@ -21,7 +21,7 @@ fn expired_sessions_are_ended_and_ticks_are_added_when_idle() {
     );
     let open = Request::sessionless(Command::OpenSession { label: "test".into() });
     assert_eq!(state.apply(stamp(3, at), &open, 0), Ok(Reply::Session(SessionId(3))));
-    let end = ClusterTime(at.0 + crate::limits::SESSION_TTL_NS);
+    let end = ClusterTime(at.0 + keelfs_base::limits::SESSION_TTL_NS);
     let before = ClusterTime(end.0 - 1_000_000_000);
     assert_eq!(
         (
@@ -43,7 +43,7 @@ fn expired_sessions_are_ended_and_ticks_are_added_when_idle() {
 /// Holds [D7].
 #[test]
 fn a_silent_holder_lives_for_ten_minutes_unless_the_disks_are_full() {
-    use crate::fs::{
+    use keelfs_fs::{
         DELEGATION_LIFETIME_NS, FORMAT, Grant, Ino, Name, NewNode, NodeCommand, Queued, QueuedStep, Sequence,
     };
     let session = SessionId(2);
@@ -75,7 +75,7 @@ fn a_silent_holder_lives_for_ten_minutes_unless_the_disks_are_full() {
 /// The seconds at which a leader ticks, and at which it ends the session of a mount that falls silent at second 0.
 /// At `deletion`, another client deletes a file, and the disks are full.
 fn after_silence(deletion: Option<u64>) -> (Vec<u64>, u64) {
-    use crate::fs::{FORMAT, Ino, Name, NewNode, NodeCommand, Sequence};
+    use keelfs_fs::{FORMAT, Ino, Name, NewNode, NodeCommand, Sequence};
     let name = || Name::new(b"file").unwrap();
     let mut state = State::new();
     let apply = |state: &mut State, second: u64, session, command| {

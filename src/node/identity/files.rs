@@ -1,6 +1,6 @@
 //! Reads and durably writes the small files of a data directory, and describes their errors.
 
-use crate::node::exit::{Exit, ExitError};
+use crate::exit::{Exit, ExitError};
 use std::fs::File;
 use std::path::Path;
 
@@ -15,7 +15,7 @@ pub(super) fn write_synced(file: &Path, bytes: &[u8]) -> Result<(), ExitError> {
 
 /// Replace the content of a file atomically and durably. Only the owner may access the file.
 pub(super) fn replace_synced(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    crate::durable::replace(file, bytes, 0o600)
+    keelfs_base::durable::replace(file, bytes, 0o600)
 }
 
 pub(super) fn not_written(file: &Path, error: &std::io::Error) -> ExitError {

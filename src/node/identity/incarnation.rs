@@ -5,9 +5,9 @@
 
 use super::files::{failed, not_written, read_text, replace_synced, sync_directory};
 use super::{DataDirectory, INCARNATION};
-use crate::log::is_full;
-use crate::node::exit::{Exit, ExitError};
-use crate::node::reserve::release_reserve;
+use crate::exit::{Exit, ExitError};
+use crate::reserve::release_reserve;
+use keelfs_log::is_full;
 
 impl DataDirectory {
     /// Increment the number of starts, and return it. It is durable on return.

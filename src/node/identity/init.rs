@@ -6,8 +6,8 @@
 
 use super::files::{failed, sync_directory, write_synced};
 use super::{DataDirectory, IDENTITY, INCARNATION, check_members};
-use crate::net::{NodeAddress, NodeId};
-use crate::node::exit::{Exit, ExitError};
+use crate::exit::{Exit, ExitError};
+use keelfs_net::{NodeAddress, NodeId};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{DirBuilder, Permissions};
@@ -89,7 +89,7 @@ impl DataDirectory {
     }
 
     /// Remove what an interrupted `init` has left. Fails if the directory contains anything else.
-    pub(crate) fn undo_interrupted_init(path: &Path) -> Result<(), ExitError> {
+    pub fn undo_interrupted_init(path: &Path) -> Result<(), ExitError> {
         let identity = path.join(IDENTITY);
         let incarnation = path.join(INCARNATION);
         // `init` writes 0 as the number of starts, and each start increments that number.
@@ -110,7 +110,7 @@ impl DataDirectory {
 
     /// Move the files of a stopped node into a subdirectory, and return its path. A new node can then be created here.
     /// The directory itself stays, because it may be a mount point.
-    pub(crate) fn set_aside(path: &Path) -> Result<PathBuf, ExitError> {
+    pub fn set_aside(path: &Path) -> Result<PathBuf, ExitError> {
         let seconds = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let old = path.join(format!("{OLD_PREFIX}{seconds}"));
         let mut names = own_names(path).map_err(|e| failed("read", path, &e))?;

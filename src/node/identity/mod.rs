@@ -30,8 +30,8 @@ pub use init::InitOptions;
 
 use super::exit::{Exit, ExitError};
 use super::{reserve, superseded};
-use crate::net::{NodeAddress, NodeId, lineage};
 use files::{failed, not_written, read_text, write_synced};
+use keelfs_net::{NodeAddress, NodeId, lineage};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -91,11 +91,11 @@ struct StoredFormat {
 
 impl DataDirectory {
     /// Whether the node has learnt that `keelfs recover` has replaced its cluster.
-    pub(crate) fn is_superseded(&self) -> bool {
+    pub fn is_superseded(&self) -> bool {
         superseded::check(&self.path).is_err()
     }
 
-    pub(crate) fn exists(path: &Path) -> bool {
+    pub fn exists(path: &Path) -> bool {
         path.join(IDENTITY).exists()
     }
 
@@ -112,7 +112,7 @@ impl DataDirectory {
     }
 
     /// Read the identity, also if the directory lacks its log.
-    pub(crate) fn read_identity(path: &Path) -> Result<DataDirectory, ExitError> {
+    pub fn read_identity(path: &Path) -> Result<DataDirectory, ExitError> {
         let file = path.join(IDENTITY);
         let text = match read_text(&file) {
             Ok(text) => text,

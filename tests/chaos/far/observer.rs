@@ -6,7 +6,7 @@
 use super::{Link, ROUND_TRIP};
 use crate::cluster::Cluster;
 use crate::run::Report;
-use keelfs::proxy::ClusterClient;
+use keelfs_proxy::ClusterClient;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};

@@ -74,7 +74,7 @@ proptest! {
         wrong_length in prop::option::of(any::<u32>()),
     ) {
         targets::frame(&bytes);
-        let mut frame = vec![b'k', b'f', keelfs::net::PROTOCOL, kind, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
+        let mut frame = vec![b'k', b'f', keelfs_net::PROTOCOL, kind, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
         frame.extend_from_slice(&wrong_length.unwrap_or(header.len() as u32).to_le_bytes());
         frame.extend_from_slice(&(body.len() as u32).to_le_bytes());
         let sum = crc32c::crc32c_append(crc32c::crc32c(&frame), &header);

@@ -3,12 +3,11 @@
 //! was valid.
 
 use bytes::Bytes;
-use keelfs::fs::{Ino, XattrMode, words};
-use keelfs::log::disk::Disk;
-use keelfs::log::simulated::SimulatedDisk;
-use keelfs::log::{Log, Options, Threading};
-use keelfs::net::Message;
-use keelfs::{gateway, net, protocol, raft};
+use keelfs_fs::{Ino, XattrMode, syntax};
+use keelfs_log::disk::Disk;
+use keelfs_log::simulated::SimulatedDisk;
+use keelfs_log::{Log, Options, Threading};
+use keelfs_net::Message;
 use std::io::IoSlice;
 use std::sync::Arc;
 
@@ -19,7 +18,7 @@ thread_local! {
 
 /// The first bytes on a connection.
 pub fn frame(bytes: &[u8]) -> bool {
-    RUNTIME.with(|runtime| runtime.block_on(net::fuzz_frame(bytes)))
+    RUNTIME.with(|runtime| runtime.block_on(keelfs_net::fuzz_frame(bytes)))
 }
 
 /// The message of a valid frame. The input is the kind, a byte that sets where the rest is split, the header and the
@@ -28,12 +27,12 @@ pub fn message(bytes: &[u8]) -> bool {
     let [kind, cut, rest @ ..] = bytes else { return false };
     let (header, body) = rest.split_at(rest.len() * usize::from(*cut) / 255);
     let message = Message { kind: *kind, header: Bytes::copy_from_slice(header), body: Bytes::copy_from_slice(body) };
-    raft::fuzz_message(&message) | protocol::fuzz_message(&message)
+    keelfs_raft::fuzz_message(&message) | keelfs_protocol::fuzz_message(&message)
 }
 
 /// The command of a log entry.
 pub fn command(bytes: &[u8]) -> bool {
-    raft::fuzz_command(&Bytes::copy_from_slice(bytes), 5)
+    keelfs_raft::fuzz_command(&Bytes::copy_from_slice(bytes), 5)
 }
 
 /// A segment of the log, with the file name that its header claims. Opens the log and reads everything in it.
@@ -77,11 +76,11 @@ pub fn attribute(bytes: &[u8]) -> bool {
     const NAMES: [&str; 8] = ["cas", "replace-if", "ttl", "expires", "default-ttl", "ephemeral", "version", "x"];
     let Some((which, value)) = bytes.split_first() else { return false };
     let name = format!("user.keelfs.{}", NAMES[usize::from(*which) % NAMES.len()]);
-    words::set_attribute(Ino(2), name.as_bytes(), value, XattrMode::Any).is_ok()
+    syntax::set_attribute(Ino(2), name.as_bytes(), value, XattrMode::Any).is_ok()
 }
 
 /// Bytes of a cs733 client, in pieces whose length is the first byte. Returns the number of requests and errors.
 pub fn cs733(bytes: &[u8]) -> usize {
     let Some((piece, rest)) = bytes.split_first() else { return 0 };
-    gateway::fuzz_requests(rest.chunks(usize::from(*piece).max(1)))
+    keelfs_gateway::fuzz_requests(rest.chunks(usize::from(*piece).max(1)))
 }

@@ -2,7 +2,7 @@
 
 use super::{Mounted, open};
 use crate::common::PATIENCE;
-use keelfs::fuse::Mount;
+use keelfs_fuse::Mount;
 use rustix::fs::XattrFlags;
 use rustix::mount::{MountFlags, UnmountFlags};
 use std::fs::{self, File};

@@ -12,12 +12,12 @@ mod strangers;
 use crate::common::kernel::{self, SHARED_MAPPINGS};
 use crate::common::{PATIENCE, free_address, machine, wait_for};
 use bytes::Bytes;
-use keelfs::fs::{AttributeChanges, Credentials, Ino};
-use keelfs::fuse::table::mounted_at;
-use keelfs::fuse::{self, Mount, MountOptions};
-use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
-use keelfs::proxy::ClusterClient;
-use keelfs::raft::Timing;
+use keelfs_fs::{AttributeChanges, Credentials, Ino};
+use keelfs_fuse::table::mounted_at;
+use keelfs_fuse::{Mount, MountOptions};
+use keelfs_node::{DataDirectory, InitOptions, Node, NodeOptions};
+use keelfs_proxy::ClusterClient;
+use keelfs_raft::Timing;
 use rustix::fs::{FlockOperation, Timespec, Timestamps, UTIME_OMIT, XattrFlags};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
@@ -77,7 +77,7 @@ impl Mounted {
         // Only a client with a connection gets leases, and caches anything.
         let client = ClusterClient::new(vec![self.address], uuid::Uuid::nil()).expect("a client");
         let proxy = self.runtime.block_on(async { client.proxy("test") });
-        fuse::mount(proxy, self.runtime.handle().clone(), &path, options).expect("a mount")
+        keelfs_fuse::mount(proxy, self.runtime.handle().clone(), &path, options).expect("a mount")
     }
 
     /// The same name on both mounts.
@@ -123,7 +123,7 @@ fn start_node(runtime: &Runtime, data: &Path, cluster: uuid::Uuid, address: Sock
 async fn take_top_directory(address: SocketAddr) {
     let proxy = ClusterClient::new(vec![address], uuid::Uuid::nil()).expect("a client").proxy("test");
     let changes = AttributeChanges { uid: Some(rustix::process::geteuid().as_raw()), ..AttributeChanges::default() };
-    let chown = keelfs::fs::Command::SetAttributes { ino: Ino::ROOT, changes };
+    let chown = keelfs_fs::Command::SetAttributes { ino: Ino::ROOT, changes };
     proxy.submit(Credentials::default(), chown, Bytes::new(), Instant::now() + PATIENCE).await.expect("a new owner");
     proxy.close().await;
 }
@@ -211,14 +211,14 @@ fn a_remount_changes_only_the_given_options(mounted: &mut Mounted) {
         return crate::common::skip("only root can remount");
     }
     let mount = mounted.mount_with("c", &["allow_dev", "allow_suid"]);
-    let flags = || fuse::flags_of(mount.path()).expect("a keelfs mount");
+    let flags = || keelfs_fuse::flags_of(mount.path()).expect("a keelfs mount");
     let writable = MountOptions { devices: true, setuid: true, ..MountOptions::default() };
     let read_only = MountOptions { read_only: true, ..writable.clone() };
     assert_eq!(flags(), writable);
     for (option, expected) in [("ro", read_only), ("rw", writable)] {
         let mut options = flags();
         options.take(&["remount", "relatime", "user_id=0", option]).expect("valid options");
-        fuse::remount(mount.path(), &options).expect("a remount");
+        keelfs_fuse::remount(mount.path(), &options).expect("a remount");
         assert_eq!(flags(), expected, "{option}");
     }
     mount.unmount().expect("an unmount");

@@ -7,10 +7,10 @@
 
 use super::Check;
 use crate::node::Node;
-use keelfs::fs::{LogIndex, State};
-use keelfs::log::Log;
-use keelfs::net::NodeId;
-use keelfs::raft::{Replica, Roster};
+use keelfs_fs::{LogIndex, State};
+use keelfs_log::Log;
+use keelfs_net::NodeId;
+use keelfs_raft::{Replica, Roster};
 use std::sync::Arc;
 
 #[derive(Default)]

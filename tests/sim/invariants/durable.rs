@@ -4,8 +4,8 @@
 //! invariants too, but possibly much later.
 
 use super::Check;
-use keelfs::log::{EntryId, Log};
-use keelfs::net::NodeId;
+use keelfs_log::{EntryId, Log};
+use keelfs_net::NodeId;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

@@ -4,7 +4,7 @@
 //! pair of term and node, so no other node can lead in it. The same node could, after a restart with a log that has
 //! lost its end. So each pair must have one process only.
 
-use keelfs::net::NodeId;
+use keelfs_net::NodeId;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

@@ -3,7 +3,7 @@
 //! Source: Schneider, "Implementing Fault-Tolerant Services Using the State Machine Approach" (1990): determinism.
 
 use super::Check;
-use keelfs::net::NodeId;
+use keelfs_net::NodeId;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

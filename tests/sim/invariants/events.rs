@@ -5,7 +5,7 @@
 
 use super::Check;
 use crate::history::{History, Watch};
-use keelfs::client::Event;
+use keelfs_client::Event;
 use std::collections::BTreeMap;
 
 pub fn are_complete(history: &History) -> Check {

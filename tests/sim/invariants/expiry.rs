@@ -9,9 +9,9 @@ use crate::clients::name;
 use crate::history::History;
 use crate::network::TICK_MS;
 use crate::os;
-use keelfs::fs::{Answer, Ino, Query};
-use keelfs::net::NodeId;
-use keelfs::raft::Replica;
+use keelfs_fs::{Answer, Ino, Query};
+use keelfs_net::NodeId;
+use keelfs_raft::Replica;
 
 pub fn holds(history: &History) -> Check {
     match history.with(|records| records.violations.first().cloned()) {

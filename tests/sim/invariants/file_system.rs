@@ -3,8 +3,8 @@
 //! Source: `fs::State`, where they are numbered.
 
 use super::Check;
-use keelfs::net::NodeId;
-use keelfs::raft::Replica;
+use keelfs_net::NodeId;
+use keelfs_raft::Replica;
 
 pub fn holds(node: NodeId, replica: &Replica) -> Check {
     replica.state().check().map_err(|violation| format!("file system of node {node}: {violation}"))

@@ -8,8 +8,8 @@
 //! time.
 
 use super::Check;
-use keelfs::log::{EntryId, Log};
-use keelfs::net::NodeId;
+use keelfs_log::{EntryId, Log};
+use keelfs_net::NodeId;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

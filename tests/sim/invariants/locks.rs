@@ -10,9 +10,9 @@
 use super::Check;
 use crate::history::{HeldLock, History};
 use crate::lockers::{FILES, file_name};
-use keelfs::fs::{Answer, Ino, LockMode, LockOwner, LockRange, Name, Query, SessionId};
-use keelfs::net::NodeId;
-use keelfs::raft::Replica;
+use keelfs_fs::{Answer, Ino, LockMode, LockOwner, LockRange, Name, Query, SessionId};
+use keelfs_net::NodeId;
+use keelfs_raft::Replica;
 
 pub fn hold(history: &History) -> Check {
     let held_locks = history.with(|records| records.held_locks.clone());

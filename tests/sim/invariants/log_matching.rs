@@ -4,8 +4,8 @@
 //! and the same preceding id.
 
 use super::{Check, Record};
-use keelfs::log::EntryId;
-use keelfs::net::NodeId;
+use keelfs_log::EntryId;
+use keelfs_net::NodeId;
 use std::collections::HashMap;
 
 #[derive(Default)]

@@ -21,9 +21,9 @@ mod state_machine_safety;
 mod votes;
 
 use crate::history::History;
-use keelfs::log::{Body, Entry, EntryId, Log};
-use keelfs::net::NodeId;
-use keelfs::raft::Replica;
+use keelfs_log::{Body, Entry, EntryId, Log};
+use keelfs_net::NodeId;
+use keelfs_raft::Replica;
 use std::collections::BTreeMap;
 
 /// The error describes the violation.
@@ -136,7 +136,7 @@ impl Invariants {
         let mirror = self.mirrors.entry(node).or_default();
         // Index 0 is skipped, because an empty state has it too.
         for index in mirror.hashed.max(1)..=status.applied {
-            if let Some(hash) = replica.hash_at(keelfs::fs::LogIndex(index)) {
+            if let Some(hash) = replica.hash_at(keelfs_fs::LogIndex(index)) {
                 self.equal_hashes.applied(node, index, hash)?;
             }
         }

@@ -4,9 +4,9 @@
 //! for loosely-coupled distributed systems" (2006), section 2.9.
 
 use super::Check;
-use keelfs::fs::{ClusterTime, Command, SessionId};
-use keelfs::net::NodeId;
-use keelfs::raft::Replica;
+use keelfs_fs::{ClusterTime, Command, SessionId};
+use keelfs_net::NodeId;
+use keelfs_raft::Replica;
 use std::time::Duration;
 
 /// The sessions that must exist at the end.

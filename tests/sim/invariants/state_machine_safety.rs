@@ -3,7 +3,7 @@
 //! Source: Ongaro and Ousterhout, figure 3. The content is compared as well as the term.
 
 use super::{Check, Record};
-use keelfs::net::NodeId;
+use keelfs_net::NodeId;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

@@ -4,9 +4,9 @@
 //! before a message is answered.
 
 use super::Check;
-use keelfs::log::Log;
-use keelfs::net::NodeId;
-use keelfs::raft::{StoredVote, decode_vote};
+use keelfs_log::Log;
+use keelfs_net::NodeId;
+use keelfs_raft::{StoredVote, decode_vote};
 use std::collections::BTreeMap;
 
 #[derive(Default)]

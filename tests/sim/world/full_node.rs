@@ -9,10 +9,10 @@ use crate::borrowers::{name, soon};
 use crate::invariants::Check;
 use crate::node;
 use bytes::Bytes;
-use keelfs::fs::{Command, Credentials, Expected, ExpiryChange, Ino, LogIndex};
-use keelfs::log::simulated::Survival;
-use keelfs::net::NodeId;
-use keelfs::proxy::Freshness;
+use keelfs_fs::{Command, Credentials, Expected, ExpiryChange, Ino, LogIndex};
+use keelfs_log::simulated::Survival;
+use keelfs_net::NodeId;
+use keelfs_proxy::Freshness;
 
 /// Has two data nodes and a witness, and no ballast.
 const SEED: u64 = 20;

@@ -8,7 +8,7 @@ use super::World;
 use crate::invariants::Check;
 use crate::nemesis::leader;
 use crate::node;
-use keelfs::net::NodeId;
+use keelfs_net::NodeId;
 
 /// Has five data nodes, and no ballast.
 const SEED: u64 = 4;

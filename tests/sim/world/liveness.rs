@@ -19,8 +19,8 @@ use crate::network::{self, Host, Impairment};
 use crate::node::{self, Machine};
 use crate::os::{self, Rng};
 use bytes::Bytes;
-use keelfs::fs::{Credentials, Expected, ExpiryChange, Ino, Query};
-use keelfs::proxy::{ClusterClient, Proxy};
+use keelfs_fs::{Credentials, Expected, ExpiryChange, Ino, Query};
+use keelfs_proxy::{ClusterClient, Proxy};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ const BOUND_MS: u64 = 60_000;
 /// So many writes of each mount must succeed, because the first ones may precede a bad leader.
 const WRITES: usize = 3;
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
-const WRITE_TIME: Duration = keelfs::timing::DEFAULT_TIMEOUT;
+const WRITE_TIME: Duration = keelfs_base::timing::DEFAULT_TIMEOUT;
 /// How long a harmless fault lasts: longer than a leader takes to give way for any reason.
 const HARMLESS_MS: u64 = 36_000;
 /// 2 Mbit/s.
@@ -150,7 +150,7 @@ impl World {
     fn switch_off(&mut self, host: Host) {
         let id = self.nodes.iter().find(|node| node.host == host).map_or(host, |node| node.id);
         self.environment.history.trace.print(|| format!("host {host} is down"));
-        self.stop(id, Some(keelfs::log::simulated::Survival::Nothing));
+        self.stop(id, Some(keelfs_log::simulated::Survival::Nothing));
         self.forget_dead_clients();
     }
 

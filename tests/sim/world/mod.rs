@@ -21,11 +21,11 @@ use crate::node::{self, CLIENT_MACHINES, Environment, FIRST_NEWCOMER, Machine, N
 use crate::operator::{self, Orders};
 use crate::os::{self, Rng};
 use crate::trace::Trace;
-use keelfs::log::StorageError;
-use keelfs::log::simulated::Survival;
-use keelfs::net::{NodeId, Rejection};
-use keelfs::proxy::{ClusterClient, Proxy};
-use keelfs::raft::{Replica, Rewriting, Timing};
+use keelfs_log::StorageError;
+use keelfs_log::simulated::Survival;
+use keelfs_net::{NodeId, Rejection};
+use keelfs_proxy::{ClusterClient, Proxy};
+use keelfs_raft::{Replica, Rewriting, Timing};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -110,7 +110,7 @@ impl World {
         let mut rng = Rng::new(seed, 3);
         let trace = Trace::default();
         let network = Network::new(seed, trace.clone());
-        keelfs::net::dial_through(Rc::new(network.clone()));
+        keelfs_net::dial_through(Rc::new(network.clone()));
         let history = History::new(trace);
         let founders = node::founders(seed);
         let is_liveness = liveness::is_seed(seed);

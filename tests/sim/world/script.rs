@@ -6,11 +6,11 @@ use crate::invariants::Check;
 use crate::{node, os};
 use bytes::Bytes;
 use futures_util::FutureExt;
-use keelfs::fs::{Command, Credentials, Ino, LogIndex, NewNode};
-use keelfs::log::simulated::Survival;
-use keelfs::net::NodeId;
-use keelfs::proxy::{Failure, Proxy};
-use keelfs::raft::Rewriting;
+use keelfs_fs::{Command, Credentials, Ino, LogIndex, NewNode};
+use keelfs_log::simulated::Survival;
+use keelfs_net::NodeId;
+use keelfs_proxy::{Failure, Proxy};
+use keelfs_raft::Rewriting;
 
 /// This node must work while a script writes a file.
 pub const STEADY_NODE: NodeId = 2;

@@ -2,7 +2,7 @@ mod history;
 
 use super::record::NightlyRecord;
 use super::*;
-use crate::archive::{FORMAT, Member, MemberKind, Start, Writer};
+use keelfs_archive::{FORMAT, Member, MemberKind, Start, Writer};
 use std::fs;
 use std::time::UNIX_EPOCH;
 use tempfile::TempDir;

@@ -3,19 +3,19 @@
 //! This needs no majority, so it saves the files of a cluster that no longer runs. The disk may be damaged: the archive
 //! then contains what is intact, and the subcommand fails after it has written the archive.
 
-use super::job::{BackupJob, Saved};
-use crate::backup::save::DAMAGED_SUFFIX;
-use crate::backup::source::Source;
 use crate::cli::files::stat::rfc3339;
 use crate::cli::output::with_path;
-use crate::fs::{Ino, LogIndex};
-use crate::log::DirectoryLock;
-use crate::machine::console::warn;
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::node::{DataDirectory, witness};
-use crate::proxy::ask;
-use crate::raft::StoredTree;
-use crate::text::{plain, printable};
+use keelfs_backup::save::DAMAGED_SUFFIX;
+use keelfs_backup::source::Source;
+use keelfs_base::text::{plain, printable};
+use keelfs_fs::{Ino, LogIndex};
+use keelfs_log::DirectoryLock;
+use keelfs_machine::backup::{BackupJob, Saved};
+use keelfs_machine::console::warn;
+use keelfs_machine::error::{Exit, ExitError, ExitResult};
+use keelfs_node::{DataDirectory, witness};
+use keelfs_proxy::ask;
+use keelfs_raft::StoredTree;
 use serde_json::{Value, json};
 use std::io::ErrorKind;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! The options and the shared state of one `keelfs cp`. The other files of this directory add methods to [`Copier`].
 
-use crate::client::Client;
+use keelfs_client::Client;
 use parking_lot::Mutex;
 use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

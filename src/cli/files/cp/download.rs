@@ -9,8 +9,8 @@ use super::item::FileInfo;
 use super::preserve::set_local;
 use crate::cli::args::copy_path::Endpoint;
 use crate::cli::modes;
-use crate::client::{self, ATTEMPTS, TreePath};
-use crate::machine::error::{Context, ExitResult};
+use keelfs_client::{ATTEMPTS, TreePath};
+use keelfs_machine::error::{Context, ExitResult};
 use std::fs::File;
 use std::io::{Seek, Write};
 use std::path::Path;
@@ -63,7 +63,7 @@ impl Copier<'_> {
             match reader.chunk().await {
                 Ok(Some(chunk)) => file.write_all(&chunk).context(failed)?,
                 Ok(None) => return Ok(reader.size()),
-                Err(error) if error.kind() == client::ErrorKind::Changed && attempts < ATTEMPTS => {
+                Err(error) if error.kind() == keelfs_client::ErrorKind::Changed && attempts < ATTEMPTS => {
                     file.set_len(0).and_then(|()| file.rewind()).context(failed)?;
                     reader = self.tree.open(from).await?;
                     attempts += 1;

@@ -5,12 +5,12 @@ use super::copier::Copier;
 use crate::cli::args::copy_path::Endpoint;
 use crate::cli::modes::hidden_beside;
 use crate::cli::paths;
-use crate::client::{self, DirEntry};
-use crate::fs::{Attributes, FileKind, Ino, Timestamp};
-use crate::fuse::table::mounts;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::mounted_path::local_target;
-use crate::proxy::ask;
+use keelfs_client::DirEntry;
+use keelfs_fs::{Attributes, FileKind, Ino, Timestamp};
+use keelfs_fuse::table::mounts;
+use keelfs_machine::error::{Context, ExitError, ExitResult};
+use keelfs_machine::mounted_path::local_target;
+use keelfs_proxy::ask;
 use rustix::fs::{Statx, major, minor};
 use std::fs::{DirBuilder, Metadata};
 use std::io::ErrorKind;
@@ -132,7 +132,7 @@ impl Copier<'_> {
             // The root always exists, and has no parent in which it could be created.
             Endpoint::Tree(path) if path.is_root() => Ok(()),
             Endpoint::Tree(path) => match self.tree.make_directory(path, self.first_mode(source)).await {
-                Err(error) if error.kind() == client::ErrorKind::AlreadyExists => {
+                Err(error) if error.kind() == keelfs_client::ErrorKind::AlreadyExists => {
                     self.check_is_directory(endpoint, links).await
                 }
                 made => Ok(made.map_err(|error| error.during("create", endpoint))?),

@@ -7,11 +7,11 @@
 use super::copier::Copier;
 use super::item::FileInfo;
 use crate::cli::args::copy_path::Endpoint;
-use crate::fs::{AclKind, AttributeChanges, Command, FileKind, Ino, TimeChange, Timestamp};
-use crate::limits::XATTR_VALUE_BYTES_MAX;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::proxy::Failure;
 use bytes::Bytes;
+use keelfs_base::limits::XATTR_VALUE_BYTES_MAX;
+use keelfs_fs::{AclKind, AttributeChanges, Command, FileKind, Ino, TimeChange, Timestamp};
+use keelfs_machine::error::{Context, ExitError, ExitResult};
+use keelfs_proxy::Failure;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags, getxattr, removexattr, setxattr, utimensat};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid, getgroups};

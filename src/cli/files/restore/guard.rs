@@ -7,15 +7,15 @@
 //! A backup records the path of the saved directory, with its bytes escaped, as in `\xff`. The paths that are strings
 //! in this file are escaped in the same way.
 
-use crate::archive::Start;
-use crate::backup::restore::bash_word;
 use crate::cli::args::RestoreArgs;
-use crate::client::TreePath;
-use crate::fs::Name;
-use crate::machine::console::{for_stderr, shell_word};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::remote::Remote;
-use crate::net::lineage;
+use keelfs_archive::Start;
+use keelfs_client::TreePath;
+use keelfs_client::restore::bash_word;
+use keelfs_fs::Name;
+use keelfs_machine::console::{for_stderr, shell_word};
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::remote::Remote;
+use keelfs_net::lineage;
 
 /// Checks a restore into the directory `path`, the *target*, which now contains `old_names`. `start` describes the
 /// first archive, if that is a backup.

@@ -6,24 +6,24 @@
 //!
 //! A backup begins with a header, its *start*, which says what was saved, and as of which log entry.
 //!
-//! [`crate::backup::restore`] does the work. [`sources`] opens and reads the archives, [`guard`] refuses a restore that
+//! [`keelfs_client::restore`] does the work. [`sources`] opens and reads the archives, [`guard`] refuses a restore that
 //! would probably delete more than the user intends, and [`report`] tells the effects.
 
 mod guard;
 pub mod report;
 mod sources;
 
-use crate::archive::{Item, SavedSchedule};
-use crate::backup::restore::{Failed, Observer, Plan, Preview, Staging, Top, Upload, check_archive_of_snapshot};
 use crate::cli::access::{self, Change};
 use crate::cli::args::RestoreArgs;
 use crate::cli::output::{self, Output};
 use crate::cli::resolve;
-use crate::client::{Client, Error, Existing, TreePath};
-use crate::machine::console::{self, Progress};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::remote::Remote;
-use crate::node::signals::Signals;
+use keelfs_archive::{Item, SavedSchedule};
+use keelfs_client::restore::{Failed, Observer, Plan, Preview, Staging, Top, Upload, check_archive_of_snapshot};
+use keelfs_client::{Client, Error, Existing, TreePath};
+use keelfs_machine::console::{self, Progress};
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::remote::Remote;
+use keelfs_node::signals::Signals;
 use serde_json::json;
 use sources::OpenArchive;
 use std::time::Duration;
@@ -83,7 +83,7 @@ async fn run(
     }
 
     let archives = sources.len();
-    let mut signals = Signals::listen()?;
+    let mut terminal = Terminal(Signals::listen()?);
 
     // A program that still has an old file open after the restore does not see the restored file. This filter selects
     // the old files, so that `warn_of_users` below can name the mounts that still use them. Even a missing target may
@@ -98,7 +98,7 @@ async fn run(
     let checks_limits = archives == 1 || args.only.is_some();
     let upload = staging.upload(checks_limits);
     let mut expired = 0;
-    let members = Box::pin(staging.complete(load(upload, sources, &mut expired), &mut signals)).await?;
+    let members = Box::pin(staging.complete(load(upload, sources, &mut expired), &mut terminal)).await?;
 
     report::warn_of_expired(expired);
     let users = report::warn_of_users(tree, &deleted_files_filter, replaces_files).await;
@@ -153,9 +153,11 @@ async fn restore_schedules(tree: &Client, path: &TreePath, schedules: &[SavedSch
 }
 
 /// A signal, such as that of Ctrl-C, interrupts a restore, and the warnings of a restore go to standard error.
-impl Observer for Signals {
+pub struct Terminal(pub Signals);
+
+impl Observer for Terminal {
     async fn interrupted(&mut self) {
-        self.next().await;
+        self.0.next().await;
     }
 
     fn warn(text: &str) {

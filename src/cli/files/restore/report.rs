@@ -7,16 +7,16 @@
 //! The cluster knows only which mounts use a file, not which programs. So a *user* in the names below is a mount, which
 //! messages show by the label of its session. An [`Effect`] is one name that a restore creates, changes or removes.
 
-use crate::backup::restore::{Databases, Effect, EffectKind, Tolerated, signs_of_use};
 use crate::cli::files::stat::kind;
 use crate::cli::output;
-use crate::client::{Client, TreePath};
-use crate::fs::DeletedFilesFilter;
-use crate::machine::console::{self, warn};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::remote::all_sessions;
-use crate::text::printable;
-use crate::timing::KEEP_ALIVE_INTERVAL;
+use keelfs_base::text::printable;
+use keelfs_base::timing::KEEP_ALIVE_INTERVAL;
+use keelfs_client::restore::{Databases, Effect, EffectKind, Tolerated, signs_of_use};
+use keelfs_client::{Client, TreePath};
+use keelfs_fs::DeletedFilesFilter;
+use keelfs_machine::console::{self, warn};
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::remote::all_sessions;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

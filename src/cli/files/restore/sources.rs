@@ -4,16 +4,16 @@
 //! attributes), or a further piece of the content of a large file. A thread reads each archive, and sends its items
 //! over a channel, so that a slow or silent pipe does not block the task of the restore.
 
-use crate::archive::{Item, Member, MemberKind, Reader, Start};
-use crate::backup::restore::{Selection, Selector, drop_expiry};
-use crate::backup::series;
 use crate::cli::args::RestoreArgs;
 use crate::cli::files::input::Input;
-use crate::client::{Error, TreePath, own_credentials};
-use crate::fs::AclKind;
-use crate::fs::syntax::{Virtual, virtual_name};
-use crate::machine::console::{Progress, warn};
-use crate::machine::error::{ExitError, ExitResult};
+use keelfs_archive::{Item, Member, MemberKind, Reader, Start};
+use keelfs_backup::series;
+use keelfs_client::restore::{Selection, Selector, drop_expiry};
+use keelfs_client::{Error, TreePath, own_credentials};
+use keelfs_fs::AclKind;
+use keelfs_fs::syntax::{Virtual, virtual_name};
+use keelfs_machine::console::{Progress, warn};
+use keelfs_machine::error::{ExitError, ExitResult};
 use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 use tokio::sync::mpsc::{Receiver, channel};

@@ -3,7 +3,7 @@
 //! Most operations repeat one step until their time is over, and return how much they have done. The caller divides
 //! that by the time taken. All operations run in one [`WorkDirectory`], in the order of [`OPERATIONS`].
 
-use crate::machine::error::{Context, ExitResult};
+use keelfs_machine::error::{Context, ExitResult};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};

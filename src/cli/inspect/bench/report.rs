@@ -2,7 +2,7 @@
 
 use super::operations::DURABLE_CHANGE;
 use crate::cli::output::{columns, for_stdout};
-use crate::net::NodeId;
+use keelfs_net::NodeId;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;

@@ -10,8 +10,8 @@
 //! needs attention; the next failure of a node stops the cluster; 91G free; format 17
 //! ```
 
-use crate::monitor::health::ClusterHealth;
-use crate::text::printable;
+use keelfs_base::text::printable;
+use keelfs_monitor::health::ClusterHealth;
 
 /// The longest message of `--news`, the flag for messages that a script forwards to the cluster's owner. The push
 /// service ntfy turns a message of more than 4,096 bytes into an attachment, and the script may add an error to it.

@@ -13,13 +13,13 @@ mod turns;
 use crate::cli::args::{RemoteArgs, StatusArgs};
 use crate::cli::find;
 use crate::cli::output::{Output, columns, for_stdout};
-use crate::machine::cluster::status::{overview_with_mounts, restart_advice, running_cluster};
-use crate::machine::console::warn;
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::remote::Remote;
-use crate::monitor::health::{NodeReport, Severity, WitnessReport};
-use crate::net::is_revocation;
-use crate::text::size;
+use keelfs_base::text::size;
+use keelfs_machine::cluster::status::{overview_with_mounts, restart_advice, running_cluster};
+use keelfs_machine::console::warn;
+use keelfs_machine::error::{Exit, ExitError, ExitResult};
+use keelfs_machine::remote::Remote;
+use keelfs_monitor::health::{NodeReport, Severity, WitnessReport};
+use keelfs_net::is_revocation;
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -140,7 +140,7 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
 async fn show_awaited_delegations(remote: &Remote, output: Output) -> ExitResult {
     // This output is only a hint, so `keelfs status` does not fail if the delegations cannot be fetched.
     let Ok(tree) = remote.tree().await else { return Ok(()) };
-    for delegation in tree.ask(crate::proxy::ask::delegations()).await.unwrap_or_default() {
+    for delegation in tree.ask(keelfs_proxy::ask::delegations()).await.unwrap_or_default() {
         if let Some(path) = delegation.awaited.as_deref().map(for_stdout) {
             let session = delegation.session.0;
             output.print_text(&format!(
@@ -171,8 +171,8 @@ fn no_majority(reports: &[NodeReport]) -> ExitError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::monitor::health::tests::{down, report};
-    use crate::monitor::health::with_lags;
+    use keelfs_monitor::health::samples::{down, report};
+    use keelfs_monitor::health::with_lags;
 
     #[test]
     fn only_hashes_of_the_same_entry_are_shown() {

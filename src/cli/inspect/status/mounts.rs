@@ -4,22 +4,22 @@
 //! If the user names a cluster, only the mounts of that cluster count. Otherwise all do, as for `keelfs doctor`.
 
 use crate::cli::args::RemoteArgs;
-use crate::client::nodes_of_environment;
-use crate::fuse::table::MountInfo;
-use crate::machine::cluster::status::overview_with_mounts;
-use crate::machine::error::ExitResult;
-use crate::machine::host::export::Export;
-use crate::machine::host::mount_table::MountTable;
-use crate::machine::host::mounts::{data_of_node, is_remounting, of_fstab};
-use crate::machine::mount::points::{self, Found};
-use crate::machine::mount::probe::{self, Health};
-use crate::machine::process::children::{Daemon, Service};
-use crate::machine::remote::Remote;
-use crate::machine::settings::local::have_common_node;
-use crate::monitor::health::{NodeReport, Overview, Problem};
-use crate::net::NodeList;
-use crate::node::DataDirectory;
 use futures_util::future::join_all;
+use keelfs_client::nodes_of_environment;
+use keelfs_fuse::table::MountInfo;
+use keelfs_machine::cluster::status::overview_with_mounts;
+use keelfs_machine::error::ExitResult;
+use keelfs_machine::host::export::Export;
+use keelfs_machine::host::mount_table::MountTable;
+use keelfs_machine::host::mounts::{data_of_node, is_remounting, of_fstab};
+use keelfs_machine::mount::points::{self, Found};
+use keelfs_machine::mount::probe::{self, Health};
+use keelfs_machine::process::children::{Daemon, Service};
+use keelfs_machine::remote::Remote;
+use keelfs_machine::settings::local::have_common_node;
+use keelfs_monitor::health::{NodeReport, Overview, Problem};
+use keelfs_net::NodeList;
+use keelfs_node::DataDirectory;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use tokio::task::spawn_blocking;

@@ -19,8 +19,8 @@
 //!
 //! A *notice* is a problem of the lowest severity. It is not counted, and so never causes a message.
 
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::monitor::health::{ClusterHealth, Problem, Severity};
+use keelfs_machine::error::{Context, ExitError, ExitResult};
+use keelfs_monitor::health::{ClusterHealth, Problem, Severity};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,11 +1,11 @@
 //! The lines of `keelfs status` about [turns](turn): a reboot that waits should surprise nobody.
 
 use crate::cli::output::Output;
-use crate::machine::error::ExitResult;
-use crate::machine::remote::Remote;
-use crate::machine::turn;
-use crate::monitor::health::NodeReport;
-use crate::monitor::notice::Notice;
+use keelfs_machine::error::ExitResult;
+use keelfs_machine::remote::Remote;
+use keelfs_machine::turn;
+use keelfs_monitor::health::NodeReport;
+use keelfs_monitor::notice::Notice;
 
 /// Prints which machine has the turn, and which machines wait for theirs.
 pub async fn show(remote: &Remote, reports: &[NodeReport], output: Output) -> ExitResult {

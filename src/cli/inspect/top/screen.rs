@@ -3,8 +3,8 @@
 //! Deliberately absent: a terminal library. This needs an alternate screen, a hidden cursor and single keys, which
 //! every terminal has had for decades.
 
-use crate::machine::console::raw;
-use crate::machine::error::{Context, ExitResult};
+use keelfs_machine::console::raw;
+use keelfs_machine::error::{Context, ExitResult};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use std::io::{Read, stdin, stdout};
 use tokio::sync::mpsc::{Receiver, channel};

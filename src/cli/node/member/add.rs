@@ -7,11 +7,11 @@ use crate::cli::args::{AddArgs, OneMemberArgs, ReplaceArgs};
 use crate::cli::find;
 use crate::cli::node::join::show_new_node;
 use crate::cli::output::{Output, confirm};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::node::changes::{change_members, find_member, no_member};
-use crate::machine::node::join::{NewRole, add_member, check_new_address, new_node};
-use crate::net::NodeId;
-use crate::raft::{MemberChange, NodeKind, Roster, TargetRole};
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::node::changes::{change_members, find_member, no_member};
+use keelfs_machine::node::join::{NewRole, add_member, check_new_address, new_node};
+use keelfs_net::NodeId;
+use keelfs_raft::{MemberChange, NodeKind, Roster, TargetRole};
 use serde_json::json;
 
 /// `keelfs member add`

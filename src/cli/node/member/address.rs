@@ -7,12 +7,12 @@
 use crate::cli::args::MoveArgs;
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::machine::error::ExitResult;
-use crate::machine::node::changes::{change_members, find_member, no_member};
-use crate::machine::node::join::check_address;
-use crate::machine::remote::Remote;
-use crate::net::{NodeAddress, NodeId};
-use crate::raft::{MemberChange, RosterEntry};
+use keelfs_machine::error::ExitResult;
+use keelfs_machine::node::changes::{change_members, find_member, no_member};
+use keelfs_machine::node::join::check_address;
+use keelfs_machine::remote::Remote;
+use keelfs_net::{NodeAddress, NodeId};
+use keelfs_raft::{MemberChange, RosterEntry};
 use serde_json::json;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -6,14 +6,14 @@
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::fs::syntax::FORMAT_HOLD_ATTRIBUTE;
-use crate::fs::{Command, Ino, Refusal, XattrMode};
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::remote::Remote;
-use crate::monitor::health;
-use crate::net::Keys;
-use crate::proxy::Failure;
 use bytes::Bytes;
+use keelfs_fs::syntax::FORMAT_HOLD_ATTRIBUTE;
+use keelfs_fs::{Command, Ino, Refusal, XattrMode};
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::remote::Remote;
+use keelfs_monitor::health;
+use keelfs_net::Keys;
+use keelfs_proxy::Failure;
 use serde_json::json;
 
 /// `keelfs member hold-format`

@@ -3,10 +3,10 @@
 use crate::cli::args::OneMemberArgs;
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::node::changes::{change_members, find_member};
-use crate::raft::MemberChange;
-use crate::timing::MAJORITY_TIMEOUT;
+use keelfs_base::timing::MAJORITY_TIMEOUT;
+use keelfs_machine::error::{Exit, ExitError, ExitResult};
+use keelfs_machine::node::changes::{change_members, find_member};
+use keelfs_raft::MemberChange;
 use serde_json::json;
 
 pub(super) async fn lead(args: OneMemberArgs, output: Output) -> ExitResult {

@@ -4,9 +4,9 @@
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
 use crate::cli::output::{Output, columns, for_stdout};
-use crate::machine::error::ExitResult;
-use crate::net::NodeId;
-use crate::raft::{Roster, RosterEntry, TargetRole};
+use keelfs_machine::error::ExitResult;
+use keelfs_net::NodeId;
+use keelfs_raft::{Roster, RosterEntry, TargetRole};
 use serde::Serialize;
 
 /// A row of `member list`.
@@ -92,7 +92,7 @@ fn table(rows: &[MemberRow]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::Member;
+    use keelfs_raft::Member;
 
     #[test]
     fn the_list_shows_roles_and_which_nodes_respond() {

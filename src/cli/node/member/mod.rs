@@ -18,10 +18,10 @@ pub use remove::leave;
 
 use crate::cli::args::MemberCommand;
 use crate::cli::output::Output;
-use crate::machine::error::ExitResult;
-use crate::machine::process::runtime::block_on;
 use add::{add, promote, replace};
 use address::move_member;
+use keelfs_machine::error::ExitResult;
+use keelfs_machine::process::runtime::block_on;
 use list::list;
 use remove::remove;
 

@@ -7,16 +7,15 @@ use super::address::RESPONSE_TIMEOUT;
 use crate::cli::args::{LeaveArgs, RemoveArgs};
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::client;
-use crate::machine::console::Progress;
-use crate::machine::error::{ExitError, ExitResult};
-use crate::machine::host::manager;
-use crate::machine::node::changes::{change_members, find_member};
-use crate::machine::remote::Remote;
-use crate::machine::settings::local::members;
-use crate::monitor::health::Readiness;
-use crate::net::NodeId;
-use crate::raft::{MemberChange, Roster};
+use keelfs_machine::console::Progress;
+use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::host::manager;
+use keelfs_machine::node::changes::{change_members, find_member};
+use keelfs_machine::remote::Remote;
+use keelfs_machine::settings::local::members;
+use keelfs_monitor::health::Readiness;
+use keelfs_net::NodeId;
+use keelfs_raft::{MemberChange, Roster};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -67,8 +66,8 @@ pub async fn leave(args: LeaveArgs, output: Output) -> ExitResult {
         return show_removal(output, json, &text, None);
     }
 
-    let addresses = client::look_up(&members(&directory))?;
-    let keys = client::load_keys(local.keys(args.tls.as_deref()).as_deref())?;
+    let addresses = keelfs_client::look_up(&members(&directory))?;
+    let keys = keelfs_client::load_keys(local.keys(args.tls.as_deref()).as_deref())?;
     let remote = Remote::to(addresses, directory.cluster, keys, args.timeout)?;
     remove_member(&remote, node, BTreeSet::new()).await?;
     let remaining = readiness_after_removal(&remote).await;

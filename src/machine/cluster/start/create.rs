@@ -4,14 +4,14 @@
 //! directory has no cluster yet, the subcommand calls [`check_directory`], makes the directory, and calls [`create`].
 
 use super::mount_points::prepare_mount;
-use crate::client::{Client, own_credentials};
-use crate::fs::{AttributeChanges, Command as Change, Credentials, Ino};
-use crate::machine::cluster::directory::{ClusterConfig, ClusterDir, NodeConfig};
-use crate::machine::cluster::ports;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::remote::Remote;
-use crate::net::{NodeAddress, NodeId};
-use crate::node::{DataDirectory, InitOptions};
+use crate::cluster::directory::{ClusterConfig, ClusterDir, NodeConfig};
+use crate::cluster::ports;
+use crate::error::{Context, ExitError, ExitResult};
+use crate::remote::Remote;
+use keelfs_client::{Client, own_credentials};
+use keelfs_fs::{AttributeChanges, Command as Change, Credentials, Ino};
+use keelfs_net::{NodeAddress, NodeId};
+use keelfs_node::{DataDirectory, InitOptions};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;

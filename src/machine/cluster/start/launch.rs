@@ -5,12 +5,12 @@
 
 use super::mount_points::{check_mount_point, prepare_mount};
 use super::readiness::{StartedProcess, serves_mount, unready_mounts, unready_nodes, wait_for};
-use crate::machine::cluster::directory::{ClusterDir, NodeConfig};
-use crate::machine::cluster::ports;
-use crate::machine::cluster::status::server;
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::mount::beside_node::NodeMount;
-use crate::machine::process::children;
+use crate::cluster::directory::{ClusterDir, NodeConfig};
+use crate::cluster::ports;
+use crate::cluster::status::server;
+use crate::error::{Context, Exit, ExitError, ExitResult};
+use crate::mount::beside_node::NodeMount;
+use crate::process::children;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};

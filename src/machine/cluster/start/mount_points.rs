@@ -1,12 +1,12 @@
 //! Checks, creates and changes the mount points of a cluster that `keelfs cluster` runs on this machine.
 
-use crate::machine::cluster::directory::ClusterDir;
-use crate::machine::cluster::status::is_foreign_mount;
-use crate::machine::console::{shell_word, warn};
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::mount::guard::hidden_by_mount;
-use crate::machine::mount::points::{self, Found};
-use crate::net::NodeId;
+use crate::cluster::directory::ClusterDir;
+use crate::cluster::status::is_foreign_mount;
+use crate::console::{shell_word, warn};
+use crate::error::{Context, ExitError, ExitResult};
+use crate::mount::guard::hidden_by_mount;
+use crate::mount::points::{self, Found};
+use keelfs_net::NodeId;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

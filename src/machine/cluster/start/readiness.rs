@@ -3,14 +3,14 @@
 //! The processes are detached, and log to files. So if one ends early, or the time runs out, the error quotes the end
 //! of its log.
 
-use crate::machine::cluster::directory::{ClusterDir, NodeConfig};
-use crate::machine::cluster::status::{mount_server, report};
-use crate::machine::console::Progress;
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::mount::points::{self, Found};
-use crate::machine::mount::probe::{self, Health};
-use crate::machine::process::children;
-use crate::monitor::health::{NodeReport, leader};
+use crate::cluster::directory::{ClusterDir, NodeConfig};
+use crate::cluster::status::{mount_server, report};
+use crate::console::Progress;
+use crate::error::{Context, Exit, ExitError, ExitResult};
+use crate::mount::points::{self, Found};
+use crate::mount::probe::{self, Health};
+use crate::process::children;
+use keelfs_monitor::health::{NodeReport, leader};
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::{Duration, Instant};

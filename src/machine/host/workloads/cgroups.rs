@@ -8,10 +8,10 @@
 //! the containers inside it.
 
 use super::held_files::device_of;
-use crate::cgroup::container_id;
-use crate::machine::host::containers;
-use crate::machine::host::mount_table::MountTable;
-use crate::proc;
+use crate::host::containers;
+use crate::host::mount_table::MountTable;
+use keelfs_base::cgroup::container_id;
+use keelfs_base::proc;
 use std::fs;
 use std::path::{Path, PathBuf};
 

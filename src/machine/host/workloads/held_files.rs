@@ -7,9 +7,9 @@
 //! Nothing here sends a request to a mount, because a mount may wait for its cluster without a limit.
 
 use super::processes::{directory_of, table_of};
-use crate::fs::{Ino, SNAPSHOTS_NAME};
-use crate::fuse::table::MountInfo;
-use crate::machine::host::mount_table::{Device, MountTable};
+use crate::host::mount_table::{Device, MountTable};
+use keelfs_fs::{Ino, SNAPSHOTS_NAME};
+use keelfs_fuse::table::MountInfo;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Facts about one process, from `/proc`: its name, its namespaces, its mounts, and when it has started. keelfs needs
 //! them to find the containers and services that still hold a dead mount.
 
-use crate::machine::host::mount_table::MountTable;
+use crate::host::mount_table::MountTable;
 use procfs_core::FromRead;
 use procfs_core::process::Stat;
 use std::fs;

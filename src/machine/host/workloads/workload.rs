@@ -7,10 +7,10 @@
 
 use super::cgroups::{Hierarchy, WorkloadKind, classify, processes_below};
 use super::processes::{program_of, start_of};
-use crate::cgroup::{self, container_id};
-use crate::machine::host::containers;
-use crate::machine::process::children::{Daemon, Service};
-use crate::proc;
+use crate::host::containers;
+use crate::process::children::{Daemon, Service};
+use keelfs_base::cgroup::{self, container_id};
+use keelfs_base::proc;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

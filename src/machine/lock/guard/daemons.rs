@@ -16,7 +16,7 @@
 //! The guard searches for daemons once a second. An orphan that looks like a daemon is at first only a *candidate*.
 
 use super::state::Guard;
-use crate::machine::lock::processes::{Process, descendants, own_pid, own_sid, sid_of};
+use crate::lock::processes::{Process, descendants, own_pid, own_sid, sid_of};
 use std::collections::BTreeSet;
 
 impl Guard {

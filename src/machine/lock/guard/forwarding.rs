@@ -12,8 +12,8 @@
 
 use super::signals::{KILL_ALL, PASSED, STOPS, TERMINATE_ALL};
 use super::state::{EndRequest, Guard};
-use crate::fuse::LOST_GUARD_NAME;
-use crate::machine::lock::processes::send;
+use crate::lock::processes::send;
+use keelfs_fuse::LOST_GUARD_NAME;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 

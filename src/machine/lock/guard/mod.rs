@@ -31,10 +31,10 @@ mod terminal;
 pub use signals::{KILL_ALL, PASSED, STOPS, TERMINATE_ALL, checked, mask_signals};
 
 use super::deadline::Deadline;
-use crate::fuse::GUARD_NAME;
-use crate::machine::console::warn;
-use crate::machine::error::{Context, ExitResult};
-use crate::text::plain;
+use crate::console::warn;
+use crate::error::{Context, ExitResult};
+use keelfs_base::text::plain;
+use keelfs_fuse::GUARD_NAME;
 use rustix::process::{Signal, WaitOptions, getpid, set_child_subreaper, setpgid};
 use signals::next_signal;
 use start::start;

@@ -7,7 +7,7 @@
 //! command gets a group of its own, which the kernel kills even if `keelfs lock` and the guard die together.
 
 use super::signals::{checked, mask_signals};
-use crate::machine::lock::deadline;
+use crate::lock::deadline;
 use rustix::process::{Pid, Signal, set_parent_process_death_signal, setpgid};
 use std::ffi::OsString;
 use std::io::{PipeReader, PipeWriter, Result};

@@ -6,7 +6,7 @@
 //! group the terminal if necessary.
 
 use super::state::Guard;
-use crate::machine::lock::processes::{Process, descendants, own_sid, send, sid_of};
+use crate::lock::processes::{Process, descendants, own_sid, send, sid_of};
 use rustix::process::Signal;
 use std::fs::File;
 use std::os::fd::{AsRawFd, RawFd};

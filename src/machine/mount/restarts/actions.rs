@@ -14,9 +14,9 @@ use super::discovery::PendingStart;
 use super::memory::Restarts;
 use super::rules::{Action, History};
 use super::subject::{EndOutcome, Subject, SubjectKey};
-use crate::machine::host::engines;
-use crate::machine::host::workloads::Workload;
-use crate::proxy::since_boot;
+use crate::host::engines;
+use crate::host::workloads::Workload;
+use keelfs_proxy::since_boot;
 use std::time::{Duration, Instant};
 
 impl Restarts<'_> {

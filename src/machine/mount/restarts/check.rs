@@ -17,12 +17,12 @@ use super::history_file::Histories;
 use super::memory::Restarts;
 use super::rules::{self, Action, Facts, Fault, History, SubjectState};
 use super::subject::{Subject, SubjectKey};
-use crate::fs::Harm;
-use crate::machine::host::mount_table::Device;
-use crate::machine::host::{manager, mounts};
-use crate::machine::mount::dead_mounts;
-use crate::machine::mount::overlap::announced_devices;
-use crate::proxy::since_boot;
+use crate::host::mount_table::Device;
+use crate::host::{manager, mounts};
+use crate::mount::dead_mounts;
+use crate::mount::overlap::announced_devices;
+use keelfs_fs::Harm;
+use keelfs_proxy::since_boot;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 

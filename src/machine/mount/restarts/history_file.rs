@@ -6,8 +6,8 @@
 
 use super::rules::History;
 use super::subject::SubjectKey;
-use crate::durable;
-use crate::proc;
+use keelfs_base::durable;
+use keelfs_base::proc;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;

@@ -11,8 +11,8 @@ use super::history_file::{self, Histories};
 use super::rules::{Action, History, Policy};
 use super::subject::{Subject, SubjectKey};
 use super::watched::WatchedMount;
-use crate::machine::host::mount_table::Device;
-use crate::machine::host::workloads::Workload;
+use crate::host::mount_table::Device;
+use crate::host::workloads::Workload;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 

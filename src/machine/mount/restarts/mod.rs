@@ -40,10 +40,10 @@ mod watched;
 pub use watched::Findings;
 
 use super::points;
-use crate::fuse::Fences;
-use crate::fuse::table::{MountEntry, mounted_at};
-use crate::machine::host::{containers, workloads};
-use crate::proxy::Proxy;
+use crate::host::{containers, workloads};
+use keelfs_fuse::Fences;
+use keelfs_fuse::table::{MountEntry, mounted_at};
+use keelfs_proxy::Proxy;
 use memory::Restarts;
 use parking_lot::Mutex;
 use std::path::Path;

@@ -12,7 +12,7 @@
 //! a container, only a history is such evidence. A failed start is no evidence, because the engines keep its error for
 //! ever. For a unit, a failed start is evidence too, because only the journal of this boot is searched for it.
 
-use crate::fs::Harm;
+use keelfs_fs::Harm;
 use serde::{Deserialize, Serialize};
 
 /// How often keelfs starts a container that keeps failing.

@@ -10,11 +10,11 @@
 //! would repeat the work of a job, so keelfs aborts a job instead, unless a daemon requires it.
 
 use super::rules::{Action, Fault, Policy, SubjectState};
-use crate::machine::console::shell_word;
-use crate::machine::error::{Context, ExitResult};
-use crate::machine::host::engines::{Container, Engine};
-use crate::machine::host::units;
-use crate::machine::host::workloads::Workload;
+use crate::console::shell_word;
+use crate::error::{Context, ExitResult};
+use crate::host::engines::{Container, Engine};
+use crate::host::units;
+use crate::host::workloads::Workload;
 use serde::{Deserialize, Serialize};
 use std::time::SystemTime;
 

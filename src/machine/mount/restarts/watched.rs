@@ -8,16 +8,16 @@
 
 use super::rules::{Action, Fault, SubjectState};
 use super::subject::Subject;
-use crate::client::Client;
-use crate::fs::{Answer, Harm, HitProgram, Ino, Query, Refusal};
-use crate::fuse::Fences;
-use crate::fuse::table::mounted_at;
-use crate::machine::host::fstab::FstabLine;
-use crate::machine::host::mount_table::Device;
-use crate::machine::host::mounts;
-use crate::machine::host::workloads::Workload;
-use crate::proxy::{Failure, Proxy, ask};
-use crate::timing::MAJORITY_TIMEOUT;
+use crate::host::fstab::FstabLine;
+use crate::host::mount_table::Device;
+use crate::host::mounts;
+use crate::host::workloads::Workload;
+use keelfs_base::timing::MAJORITY_TIMEOUT;
+use keelfs_client::Client;
+use keelfs_fs::{Answer, Harm, HitProgram, Ino, Query, Refusal};
+use keelfs_fuse::Fences;
+use keelfs_fuse::table::mounted_at;
+use keelfs_proxy::{Failure, Proxy, ask};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

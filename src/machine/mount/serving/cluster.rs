@@ -8,15 +8,14 @@
 
 use super::request::MountRequest;
 use super::retries::{FailedAttempt, Retries};
-use crate::client;
-use crate::fs::{FileKind, Ino};
-use crate::fuse::MountOptions;
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::host::export::Export;
-use crate::machine::mount::parent::Parent;
-use crate::machine::remote::Remote;
-use crate::net::Keys;
-use crate::proxy::{Failure, Freshness, Proxy, ask};
+use crate::error::{Context, Exit, ExitError, ExitResult};
+use crate::host::export::Export;
+use crate::mount::parent::Parent;
+use crate::remote::Remote;
+use keelfs_fs::{FileKind, Ino};
+use keelfs_fuse::MountOptions;
+use keelfs_net::Keys;
+use keelfs_proxy::{Failure, Freshness, Proxy, ask};
 use std::path::Path;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -35,7 +34,7 @@ pub(super) async fn wait_for_keys(
     // handling here, because each attempt reads the files anyway.
     let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
     loop {
-        match client::load_keys(request.keys) {
+        match keelfs_client::load_keys(request.keys) {
             // The certificate has expired, or is not valid yet. `report` fails if no further attempt may follow.
             Err(why) if why.date_error.is_some() => retries.report(why.into(), parent)?,
             loaded => return Ok(loaded?),
@@ -46,7 +45,7 @@ pub(super) async fn wait_for_keys(
 
 /// Check that the cluster could be mounted, without mounting it.
 pub async fn probe(request: &MountRequest<'_>, dir: &Path, options: &MountOptions) -> ExitResult {
-    let keys = client::load_keys(request.keys)?;
+    let keys = keelfs_client::load_keys(request.keys)?;
     let cluster = Cluster { request, keys, dir, freshness: options.freshness };
     cluster.connect().await.map(drop).map_err(|failed| failed.why)
 }
@@ -109,7 +108,7 @@ impl Cluster<'_> {
     /// Resolves the names of the nodes.
     async fn look_up(&self) -> ExitResult<Remote> {
         let names = self.request.export.nodes.clone();
-        let found = tokio::task::spawn_blocking(move || client::look_up(&names)).await;
+        let found = tokio::task::spawn_blocking(move || keelfs_client::look_up(&names)).await;
         let found = found.context(|| format!("cannot look up {}", self.request.export.nodes))??;
         // The default id is nil, with which `Remote` accepts any cluster that responds.
         Remote::to(found, self.request.cluster.unwrap_or_default(), self.keys.clone(), ATTEMPT_TIMEOUT)
@@ -143,7 +142,7 @@ impl Cluster<'_> {
             return Ok(MountedTree { proxy, cluster, root: Ino::ROOT });
         }
 
-        let client = client::Client::new(proxy.clone(), ATTEMPT_TIMEOUT);
+        let client = keelfs_client::Client::new(proxy.clone(), ATTEMPT_TIMEOUT);
         let find = ask::resolve(path.as_bytes());
         let found = match self.freshness {
             Freshness::Linearizable | Freshness::Confirmed => client.ask(find).await,

@@ -3,12 +3,12 @@
 //! If the process of a FUSE mount ends without unmounting, the mount is *dead*: the kernel still lists it, and calls on
 //! it fail with `ENOTCONN`. That is intended in one case, which [`abandon`] explains.
 
-use crate::fuse::Mount;
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
-use crate::machine::mount::incidents;
-use crate::machine::mount::restarts::Findings;
-use crate::node::signals::Signals;
-use crate::proxy::Proxy;
+use crate::error::{Context, Exit, ExitError, ExitResult};
+use crate::mount::incidents;
+use crate::mount::restarts::Findings;
+use keelfs_fuse::Mount;
+use keelfs_node::signals::Signals;
+use keelfs_proxy::Proxy;
 use parking_lot::Mutex;
 
 /// Serve until a signal arrives, the mount ends, or `keelfs recover` replaces the cluster.

@@ -5,10 +5,10 @@
 //! mount is [`Unserved`]: it exists, but nothing answers the kernel's requests.
 
 use super::cluster::MountedTree;
-use crate::fuse::{Mount, MountError, MountOptions, Namespace, Unserved};
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::mount::dead_mounts::{self, RECORDS};
-use crate::machine::mount::overlap::MountedDirectory;
+use crate::error::{Context, ExitError, ExitResult};
+use crate::mount::dead_mounts::{self, RECORDS};
+use crate::mount::overlap::MountedDirectory;
+use keelfs_fuse::{Mount, MountError, MountOptions, Namespace, Unserved};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 

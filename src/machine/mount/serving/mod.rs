@@ -16,7 +16,7 @@
 //! [`serve`] has the order of the steps. `cluster` reaches the nodes, as often as `retries` allows. `kernel` creates
 //! the mount and begins to serve it, and `ending` ends it.
 //!
-//! [`Unserved`]: crate::fuse::Unserved
+//! [`Unserved`]: keelfs_fuse::Unserved
 
 mod cluster;
 mod ending;
@@ -34,14 +34,14 @@ use super::overlap::MountedDirectory;
 use super::parent::Parent;
 use super::restarts;
 use super::siblings;
-use crate::fuse::{MountOptions, Namespace};
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::process::oom;
-use crate::net::Keys;
-use crate::net::keys::reload_on_sighup;
-use crate::node::signals::Signals;
+use crate::error::{Context, ExitError, ExitResult};
+use crate::process::oom;
 use cluster::{Cluster, wait_for_keys};
 use ending::serve_until_end;
+use keelfs_fuse::{MountOptions, Namespace};
+use keelfs_net::Keys;
+use keelfs_net::keys::reload_on_sighup;
+use keelfs_node::signals::Signals;
 use kernel::{mount, start_serving};
 use retries::{Retries, WaitLimits};
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! The arguments of the process that serves a mount.
 
-use crate::machine::host::export::Export;
+use crate::host::export::Export;
 use std::path::Path;
 use uuid::Uuid;
 

@@ -6,11 +6,10 @@
 //! The *parent* is the process that has started this one, such as the helper of mount(8). It is told why there is no
 //! mount yet. This process is in the *foreground* while the parent waits, and in the *background* afterwards.
 
-use crate::client;
-use crate::fuse::Retry;
-use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::mount::parent::Parent;
-use crate::net::DateError;
+use crate::error::{Exit, ExitError, ExitResult};
+use crate::mount::parent::Parent;
+use keelfs_fuse::Retry;
+use keelfs_net::DateError;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -58,8 +57,8 @@ pub(super) struct FailedAttempt {
     pub(super) date_error: Option<DateError>,
 }
 
-impl From<client::Error> for FailedAttempt {
-    fn from(error: client::Error) -> FailedAttempt {
+impl From<keelfs_client::Error> for FailedAttempt {
+    fn from(error: keelfs_client::Error) -> FailedAttempt {
         FailedAttempt { date_error: error.date_error, why: error.into() }
     }
 }
@@ -131,7 +130,7 @@ impl Retries<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fuse::MountOptions;
+    use keelfs_fuse::MountOptions;
 
     #[test]
     fn the_time_limits_are_those_of_nfs_and_a_boot_is_not_held_up() {

@@ -10,8 +10,8 @@
 //!   line. Signals are sent through this pidfd. Only where there are no pidfds, as in some sandboxes, is the pid used.
 
 use super::service::{Service, serves};
-use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::proc;
+use crate::error::{Context, ExitError, ExitResult};
+use keelfs_base::proc;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::OwnedFd;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};

@@ -3,8 +3,8 @@
 //! For example, `keelfs cluster start` starts nodes and mounts, and then exits. These processes write their messages to
 //! log files. So if one fails to start, the user learns why only from the end of its log.
 
-use crate::client::KEYS_VARIABLE;
-use crate::machine::error::{Context, ExitResult};
+use crate::error::{Context, ExitResult};
+use keelfs_client::KEYS_VARIABLE;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};

@@ -4,9 +4,9 @@
 use crate::common::process::{Finished, run};
 use crate::common::random::{self, Rng};
 use crate::common::{Cluster, PATIENCE, wait_for};
-use keelfs::codec;
-use keelfs::fs::{Importer, Item};
-use keelfs::log::Log;
+use keelfs_base::codec;
+use keelfs_fs::{Importer, Item};
+use keelfs_log::Log;
 use rustix::io::Errno;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -37,7 +37,7 @@ fn find_at(cluster: &Cluster, node: u64, bytes: &[u8], at: impl Fn(&[u8], usize)
     let files = fs::read_dir(log_of(cluster, node)).expect("a log").map(|entry| entry.expect("a file").path());
     for segment in files.filter(|path| path.extension().is_some_and(|extension| extension == "seg")) {
         let content = fs::read(&segment).expect("its content");
-        for found in keelfs::log::disk::damage::occurrences(&content, bytes) {
+        for found in keelfs_log::disk::damage::occurrences(&content, bytes) {
             places.push(Place { segment: segment.clone(), offset: at(&content, found) as u64 });
         }
     }

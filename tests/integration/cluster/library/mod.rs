@@ -7,7 +7,6 @@ use super::manual::page;
 use crate::common::process::run;
 use crate::common::{Cluster, PATIENCE, rounds, wait_for};
 use keelfs::client::{Client, ConnectOptions, ErrorKind, WriteOptions};
-use keelfs::proxy;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Write};
@@ -200,10 +199,11 @@ async fn large_files_stream_and_a_reader_gets_one_version() {
     assert_eq!(kind(changed.copy_to(&mut tokio::io::sink()).await), ErrorKind::Changed);
 
     // A view ends where its file ends, however much is asked for.
-    let nodes = proxy::ClusterClient::new(vec![cluster.address(1).parse().expect("an address")], Default::default());
+    let nodes =
+        keelfs_proxy::ClusterClient::new(vec![cluster.address(1).parse().expect("an address")], Default::default());
     let (proxy, deadline) = (nodes.expect("a client").proxy("test"), Instant::now() + PATIENCE);
     let view = proxy.view(deadline).await.expect("a view").expect("one is free");
-    let ino = keelfs::fs::Ino(on_mount.ino());
+    let ino = keelfs_fs::Ino(on_mount.ino());
     let tail = view.read(ino, 2 * MIB as u64, 16 * MIB as u32, deadline).await.expect("the rest");
     assert!(tail == [&data[2 * MIB..], b"x"].concat());
     assert_eq!(view.read(ino, 20 * MIB as u64, 10, deadline).await, Ok(Default::default()));
@@ -249,7 +249,7 @@ async fn a_copy_is_whole_while_its_source_gets_contents_of_other_sizes() {
     let cluster = Cluster::start(1, [1]);
     let client = connect(&cluster, 1).await;
     let large = fs::File::create(cluster.at(1).join("large")).expect("a file");
-    for extent in 0..=keelfs::limits::COPY_EXTENTS_MAX {
+    for extent in 0..=keelfs_base::limits::COPY_EXTENTS_MAX {
         large.write_all_at(b"x", (extent * MIB) as u64).expect("a write");
     }
     client.write("/small", pattern(MIB)).await.expect("a write");

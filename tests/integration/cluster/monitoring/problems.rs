@@ -1,9 +1,9 @@
 //! Holds the list of problems, the alert rules and the manual together.
 
 use crate::cluster::manual::{page, table_rows};
-use keelfs::monitor::health::{IncidentReport, LossReport, NodeReport, problems};
-use keelfs::proxy::NodeStatus;
-use keelfs::raft::{Member, ReplicaStatus, Roster, RosterEntry};
+use keelfs_monitor::health::{IncidentReport, LossReport, NodeReport, problems};
+use keelfs_proxy::NodeStatus;
+use keelfs_raft::{Member, ReplicaStatus, Roster, RosterEntry};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::UNIX_EPOCH;
 

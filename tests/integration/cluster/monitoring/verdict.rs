@@ -3,7 +3,7 @@
 use crate::cluster::manual::{examples, page};
 use crate::cluster::shell::{script, variable};
 use crate::common::{Cluster, PATIENCE, wait_for};
-use keelfs::proxy::ClusterClient;
+use keelfs_proxy::ClusterClient;
 use std::time::Instant;
 
 #[test]

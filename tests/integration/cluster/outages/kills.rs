@@ -394,7 +394,7 @@ fn a_node_that_was_down_catches_up() {
 /// Create, delete and change files, together well above `SNAPSHOT_AFTER_BYTES`.
 fn write_past_a_snapshot(mount: &Path) -> Vec<(String, Vec<u8>)> {
     let mut kept = Vec::new();
-    let megabytes = keelfs::limits::SNAPSHOT_AFTER_BYTES >> 20;
+    let megabytes = keelfs_base::limits::SNAPSHOT_AFTER_BYTES >> 20;
     for number in 0..megabytes + megabytes / 2 {
         let content = (0..1 << 20).map(|at: u64| (at.wrapping_mul(number + 7) >> 5) as u8).collect::<Vec<u8>>();
         let name = format!("missed-{number}");

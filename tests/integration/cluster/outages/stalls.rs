@@ -4,7 +4,7 @@
 use crate::cluster::shell::script;
 use crate::common::process::run;
 use crate::common::{Cluster, PATIENCE, lacks};
-use keelfs::net::{Caller, Handler, Identity, Link, Message, NetError, Purpose, Server, Start};
+use keelfs_net::{Caller, Handler, Identity, Link, Message, NetError, Purpose, Server, Start};
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //! others.
 
 use crate::common::{Cluster, PATIENCE};
-use keelfs::proxy::ClusterClient;
+use keelfs_proxy::ClusterClient;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs;
 use std::io::{Read, Write};
@@ -49,7 +49,7 @@ fn expect_closed(mut stream: TcpStream, what: &str) {
 
 /// The prelude of a frame that announces a header and a body of these lengths.
 fn prelude(header_bytes: u32, body_bytes: u32) -> Vec<u8> {
-    let mut bytes = vec![b'k', b'f', keelfs::net::PROTOCOL, 0xff, 0, 0, 0, 0];
+    let mut bytes = vec![b'k', b'f', keelfs_net::PROTOCOL, 0xff, 0, 0, 0, 0];
     bytes.extend_from_slice(&0u64.to_le_bytes());
     bytes.extend_from_slice(&header_bytes.to_le_bytes());
     bytes.extend_from_slice(&body_bytes.to_le_bytes());

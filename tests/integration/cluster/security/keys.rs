@@ -3,7 +3,7 @@
 use crate::cluster::shell::script;
 use crate::common::process::Finished;
 use crate::common::{Cluster, keelfs, wait_for};
-use keelfs::net::{Identity, Keys, Link, Message, NetError, Purpose, Start};
+use keelfs_net::{Identity, Keys, Link, Message, NetError, Purpose, Start};
 use std::fs::{self, File};
 use std::io::{Read, Seek, Write};
 use std::os::unix::fs::MetadataExt;

@@ -1,7 +1,7 @@
 //! A cluster with keys for its nodes, mounts and commands: it works as without keys, and refuses everyone else.
 
 use crate::common::{Cluster, wait_for};
-use keelfs::net::{Identity, Keys, Link, Message, NetError, Purpose, Start};
+use keelfs_net::{Identity, Keys, Link, Message, NetError, Purpose, Start};
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;

@@ -7,14 +7,14 @@
 //! The search is part of a periodic *check*. What earlier checks have seen of a subject and done to it is the subject's
 //! *history*. The history is stored under a *key* that stays the same over a restart, such as the name of a unit.
 
-use crate::fs::{Harm, Ino};
-use crate::machine::error::ExitError;
-use crate::machine::host::engines::{Container, Engine};
-use crate::machine::host::fstab::FstabLine;
-use crate::machine::host::mount_table::Device;
-use crate::machine::host::workloads::Workload;
-use crate::machine::mount::restarts::history_file::Histories;
-use crate::machine::mount::restarts::subject::SubjectKey;
+use crate::error::ExitError;
+use crate::host::engines::{Container, Engine};
+use crate::host::fstab::FstabLine;
+use crate::host::mount_table::Device;
+use crate::host::workloads::Workload;
+use crate::mount::restarts::history_file::Histories;
+use crate::mount::restarts::subject::SubjectKey;
+use keelfs_fs::{Harm, Ino};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -11,11 +11,11 @@
 //! the *former* mount.
 
 use super::known::{Discovery, Inventory, PendingStart};
-use crate::machine::host::engines::Engine;
-use crate::machine::host::swarm;
-use crate::machine::mount::restarts::rules::{History, SubjectState};
-use crate::machine::mount::restarts::subject::{Subject, SubjectKey};
-use crate::proxy::since_boot;
+use crate::host::engines::Engine;
+use crate::host::swarm;
+use crate::mount::restarts::rules::{History, SubjectState};
+use crate::mount::restarts::subject::{Subject, SubjectKey};
+use keelfs_proxy::since_boot;
 use std::time::Duration;
 
 /// How long a missing container is reported. The time is limited because its *successor*, the new container that

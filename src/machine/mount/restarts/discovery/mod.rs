@@ -23,9 +23,9 @@ mod stopped;
 pub use known::{Discovery, PendingStart};
 
 use super::subject::Subject;
-use crate::machine::error::ExitError;
-use crate::machine::host::workloads::Workload;
-use crate::machine::mount::dead_mounts::Search;
+use crate::error::ExitError;
+use crate::host::workloads::Workload;
+use crate::mount::dead_mounts::Search;
 use known::Inventory;
 
 impl Discovery<'_> {

@@ -9,15 +9,15 @@
 //! container, the name of a unit, or as a last resort the list of its volumes.
 
 use super::known::{Discovery, Inventory, key_of_container};
-use crate::fs::Harm;
-use crate::machine::host::engines::{Container, Engine};
-use crate::machine::host::manager;
-use crate::machine::host::mount_table::{LocalView, MountTable};
-use crate::machine::host::workloads::{self, Workload};
-use crate::machine::mount::dead_mounts::Search;
-use crate::machine::mount::restarts::rules::{Fault, History, SubjectState};
-use crate::machine::mount::restarts::subject::{Subject, SubjectKey};
-use crate::proxy::since_boot;
+use crate::host::engines::{Container, Engine};
+use crate::host::manager;
+use crate::host::mount_table::{LocalView, MountTable};
+use crate::host::workloads::{self, Workload};
+use crate::mount::dead_mounts::Search;
+use crate::mount::restarts::rules::{Fault, History, SubjectState};
+use crate::mount::restarts::subject::{Subject, SubjectKey};
+use keelfs_fs::Harm;
+use keelfs_proxy::since_boot;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

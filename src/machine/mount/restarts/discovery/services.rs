@@ -8,11 +8,11 @@
 //! the other steps of the search for subjects.
 
 use super::known::Discovery;
-use crate::machine::error::ExitResult;
-use crate::machine::host::units::{self, Unit};
-use crate::machine::host::{containers, manager};
-use crate::machine::mount::restarts::rules::{History, Policy, SubjectState};
-use crate::machine::mount::restarts::subject::{Subject, SubjectKey};
+use crate::error::ExitResult;
+use crate::host::units::{self, Unit};
+use crate::host::{containers, manager};
+use crate::mount::restarts::rules::{History, Policy, SubjectState};
+use crate::mount::restarts::subject::{Subject, SubjectKey};
 use std::collections::BTreeSet;
 
 impl Discovery<'_> {

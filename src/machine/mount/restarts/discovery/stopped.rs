@@ -12,9 +12,9 @@
 //! * `Changing`: the engine is starting or stopping it.
 
 use super::known::{Discovery, key_of_container};
-use crate::machine::host::engines::{Container, Engine};
-use crate::machine::mount::restarts::rules::{History, SubjectState};
-use crate::machine::mount::restarts::subject::{Subject, SubjectKey};
+use crate::host::engines::{Container, Engine};
+use crate::mount::restarts::rules::{History, SubjectState};
+use crate::mount::restarts::subject::{Subject, SubjectKey};
 
 /// The exit codes after an ordinary stop: those of a success, SIGINT, SIGKILL and SIGTERM.
 const EXIT_CODES_OF_STOP: [i64; 4] = [0, 130, 137, 143];

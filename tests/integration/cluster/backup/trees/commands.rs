@@ -3,7 +3,7 @@
 use super::Tree;
 use crate::common::random::{Choose, Rng};
 use bytes::Bytes;
-use keelfs::fs::*;
+use keelfs_fs::*;
 
 /// Far enough for nothing to expire during the test.
 const YEAR_NS: u64 = 31_557_600_000_000_000;

@@ -2,7 +2,7 @@
 
 use super::Tree;
 use crate::cluster::backup::round_trips::attributes;
-use keelfs::fs::{Answer, Attributes, FileKind, Ino, Query};
+use keelfs_fs::{Answer, Attributes, FileKind, Ino, Query};
 use rustix::fs::{SeekFrom, seek};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

@@ -26,9 +26,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Longer than a session lives without a request.
-const SESSION_TIME: Duration = Duration::from_nanos(keelfs::limits::SESSION_TTL_NS + 3_000_000_000);
+const SESSION_TIME: Duration = Duration::from_nanos(keelfs_base::limits::SESSION_TTL_NS + 3_000_000_000);
 /// How long a session lives at least without a request, unless another clock is faster than ours by a thirtieth.
-const SILENCE: Duration = Duration::from_nanos(keelfs::limits::SESSION_TTL_NS - 1_000_000_000);
+const SILENCE: Duration = Duration::from_nanos(keelfs_base::limits::SESSION_TTL_NS - 1_000_000_000);
 const EXCLUSIVE: FlockOperation = FlockOperation::NonBlockingLockExclusive;
 const SHARED: FlockOperation = FlockOperation::NonBlockingLockShared;
 

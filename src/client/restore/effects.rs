@@ -1,0 +1,128 @@
+//! Compares a tree that is to be restored with the live tree, path by path.
+//!
+//! A restore with `--dry-run` prints the resulting [effects](Effect). For example, in the restore of a snapshot, a file
+//! that was deleted after the snapshot would appear, one that was edited would change, and one that was created would
+//! disappear.
+
+use crate::{Client, Result, TreePath};
+use keelfs_fs::{Attributes, DirectoryEntry, FileKind, Refusal};
+use keelfs_proxy::Failure;
+use std::collections::{BTreeMap, HashMap};
+
+/// A value for each name of a tree, by its path from the tree's top, such as `a/b`. The top itself has the empty path.
+/// The paths are sorted, so each directory comes before its entries.
+pub type PathMap<T> = BTreeMap<Vec<u8>, T>;
+
+/// What a restore does at one path.
+pub struct Effect {
+    pub path: TreePath,
+    pub kind: EffectKind,
+    /// The kind of the file after the restore, or for a file that disappears, before the restore.
+    pub file: FileKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum EffectKind {
+    Appear,
+    Change,
+    Disappear,
+}
+
+/// A name in the tree that is to be restored.
+pub struct RestoredName {
+    pub kind: FileKind,
+    /// The live tree has an equal file at this path.
+    pub is_unchanged: bool,
+}
+
+/// Finds out whether a file of a snapshot equals the live file at its path.
+///
+/// The two files are equal in two cases:
+///
+/// * They are the same inode, and no entry has changed that inode since the snapshot. Their attributes show that.
+/// * The live file is an equal copy with another inode number, as an earlier restore makes it. To detect that, a node
+///   lists the inodes that differ between the two trees, each with a *fingerprint*: a hash that is the same for a file
+///   and its copy.
+#[derive(Default)]
+pub struct ChangeDetector {
+    // Both maps are by the path from the top of the compared trees, and have only the inodes that the node has listed.
+    old_fingerprints: HashMap<Vec<u8>, u128>,
+    live_fingerprints: HashMap<Vec<u8>, u128>,
+}
+
+impl ChangeDetector {
+    /// Compare the tree at `old`, which is in a snapshot, with that at `live`. The work grows with all changes of the
+    /// cluster since the snapshot.
+    pub async fn of(client: &Client, old: &Attributes, live: Option<&Attributes>) -> Result<ChangeDetector> {
+        let mut detector = ChangeDetector::default();
+        let Some(live) = live else { return Ok(detector) };
+        for name in client.differing(old.ino, live.ino).await? {
+            // The node's paths have a slash before each name, so only the empty path of the top has none to strip.
+            let path = name.path.strip_prefix(b"/").unwrap_or_default();
+            let fingerprints =
+                if name.is_new { &mut detector.live_fingerprints } else { &mut detector.old_fingerprints };
+            fingerprints.insert(path.to_vec(), name.fingerprint);
+        }
+        Ok(detector)
+    }
+
+    /// Whether the file `old` of the snapshot equals the file `live`. Both are at `path` in their trees.
+    pub fn is_unchanged(&self, path: &[u8], old: &Attributes, live: &Attributes) -> bool {
+        // `Ino::live` gives the number that an inode of a snapshot has in the live tree. `change` is the index of the
+        // last log entry that has changed the inode.
+        let is_untouched = old.ino.live() == live.ino && old.change == live.change;
+        let old_fingerprint = self.old_fingerprints.get(path);
+        let is_equal_copy = old_fingerprint.is_some() && old_fingerprint == self.live_fingerprints.get(path);
+        is_untouched || is_equal_copy
+    }
+}
+
+/// All names at and below the inode `top`, which may be live or in a snapshot. If `top` is `None`, because nothing
+/// exists at its path, the result is empty.
+pub async fn list(client: &Client, top: Option<Attributes>) -> Result<PathMap<Attributes>, Failure> {
+    let mut tree = PathMap::new();
+    let Some(top) = top else { return Ok(tree) };
+    let mut unvisited = vec![(Vec::new(), top)];
+    while let Some((path, found)) = unvisited.pop() {
+        if found.kind == FileKind::Directory {
+            let is_live = found.ino.snapshot().is_none();
+            match client.entries(found.ino, usize::MAX).await {
+                // A program has deleted the directory since its parent was listed. In a snapshot, this refusal means
+                // that the whole snapshot was deleted, which is an error.
+                Err(Failure::Refused(Refusal::NoSuchInode)) if is_live => continue,
+                entries => unvisited.extend(entries?.iter().map(|entry| (join(&path, entry), entry.attributes))),
+            }
+        }
+        tree.insert(path, found);
+    }
+    Ok(tree)
+}
+
+/// The parent of a path in a [`PathMap`]. `None` for the top.
+pub fn parent_of(path: &[u8]) -> Option<&[u8]> {
+    if path.is_empty() {
+        return None;
+    }
+    // A path without a slash is directly in the top, whose path is empty.
+    let end = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+    Some(&path[..end])
+}
+
+/// The effects of replacing the live tree at `top` with the restored one, sorted by path.
+pub fn of_replacement(top: &TreePath, live: &PathMap<Attributes>, restored: &PathMap<RestoredName>) -> Vec<Effect> {
+    let mut effects = PathMap::new();
+    for (path, found) in live.iter().filter(|(path, _)| !restored.contains_key(*path)) {
+        effects.insert(path.clone(), Effect { path: top.join(path), kind: EffectKind::Disappear, file: found.kind });
+    }
+    for (path, name) in restored.iter().filter(|(_, name)| !name.is_unchanged) {
+        let kind = if live.contains_key(path) { EffectKind::Change } else { EffectKind::Appear };
+        effects.insert(path.clone(), Effect { path: top.join(path), kind, file: name.kind });
+    }
+    effects.into_values().collect()
+}
+
+/// The path of an entry of this directory. The top directory has the empty path.
+pub fn join(directory: &[u8], entry: &DirectoryEntry) -> Vec<u8> {
+    let slash: &[u8] = if directory.is_empty() { b"" } else { b"/" };
+    [directory, slash, entry.name.as_bytes()].concat()
+}

@@ -1,0 +1,55 @@
+//! Loads archives and snapshots into the tree.
+//!
+//! A restore takes many commands, and may fail after hours, for example when the checksum at the end of an archive is
+//! wrong. Programs must never see a part of its result. So a restore of `/app` has these steps:
+//!
+//! 1. [`Plan`] looks at `/app`, the *target* of the restore, and changes nothing.
+//! 2. [`Staging`] creates a hidden directory, `.keelfs-restore-…`.
+//! 3. [`Upload`] creates the whole tree below the hidden directory.
+//! 4. [`Staging`] makes the tree visible with one log entry, and deletes what it has replaced.
+//!
+//! If anything fails before that entry, the target has not changed.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `steps` | the commands that create one inode |
+//! | `tasks`, `upload` | runs these commands for many inodes at a time, in a valid order |
+//! | `staging` | the hidden directory, and how it becomes visible |
+//! | `snapshot` | the restore from a snapshot, whose data is shared instead of uploaded |
+//! | `effects`, `preview` | what the restore of a snapshot or of archives would change |
+//! | `missing` | which names of a snapshot a restore with `--missing` brings back |
+//! | `journals` | which names must not come back, because they would mix a database and a journal of different ages |
+//! | `databases` | which databases run in the target |
+//! | `users` | which other programs use the target |
+//! | `omitted` | which files a rollback would delete only because snapshots omit them |
+//! | `member_tree` | which names remain after a full backup and its incremental backups were applied |
+//! | `selection` | the restore of only one directory from archives |
+
+mod databases;
+mod effects;
+mod journals;
+mod member_tree;
+mod missing;
+mod omitted;
+mod preview;
+mod selection;
+mod snapshot;
+mod staging;
+mod steps;
+mod tasks;
+mod upload;
+mod users;
+
+pub use databases::Databases;
+pub use effects::{Effect, EffectKind, join};
+pub use omitted::check_archive_of_snapshot;
+pub use preview::Preview;
+pub use selection::{Selection, Selector};
+pub use staging::{Observer, Plan, Staging, bash_word};
+pub use steps::{drop_expiry, is_record};
+pub use tasks::{Failed, in_task};
+pub use upload::{Top, Upload};
+pub use users::{Tolerated, signs_of_use};
+
+/// Files are read in pieces of this size.
+pub const PIECE_BYTES: u64 = 1 << 20;

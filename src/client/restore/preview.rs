@@ -1,0 +1,197 @@
+//! Finds out what the restore of archives would change, for `--dry-run`.
+//!
+//! Nothing is uploaded. The restored tree is built in memory from the *members* of the archives, one for each name,
+//! with a hash in place of each file's data. That tree is then compared with the live tree. For example, a live file
+//! counts as unchanged if it has the same attributes as its member, and its data has the same hash.
+
+use super::PIECE_BYTES;
+use super::effects::{Effect, PathMap, RestoredName, list, of_replacement};
+use super::member_tree::{Described, MemberTree};
+use super::steps::is_record;
+use super::steps::{self, EPHEMERAL};
+use super::tasks::Failed;
+use crate::{Client, TreePath};
+use keelfs_archive::{Content, Item, Member, MemberKind, Segment};
+use keelfs_fs::{Attributes, FileKind};
+use keelfs_proxy::{Failure, ask};
+use std::collections::HashSet;
+use std::sync::Arc;
+use xxhash_rust::xxh3::Xxh3;
+
+/// Takes the items of all archives in order, and then tells their [effects](Preview::effects).
+#[derive(Default)]
+pub struct Preview {
+    /// The restored tree so far.
+    tree: MemberTree<HashedMember>,
+    open: Option<OpenFile>,
+}
+
+/// The file whose data is being read from the archive, and the hash of its data so far.
+struct OpenFile {
+    path: Vec<u8>,
+    hash: Box<Xxh3>,
+}
+
+#[derive(Clone)]
+struct HashedMember {
+    member: Arc<Member>,
+    /// For a regular file: the hash of its data, without the holes. It is 0 until [`Preview::close_file`] sets it.
+    hash: u128,
+}
+
+impl Preview {
+    /// Take the next item of an archive. The data of a file comes with its member, or in the items after the member.
+    pub fn add(&mut self, item: Item) -> Result<(), Failed> {
+        match item {
+            Item::Data { bytes, .. } => self.hash(&bytes),
+            Item::Member(member, data) => {
+                self.close_file();
+                self.add_member(member)?;
+                self.hash(&data.unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
+
+    fn hash(&mut self, data: &[u8]) {
+        if let Some(open) = &mut self.open {
+            open.hash.update(data);
+        }
+    }
+
+    /// If a file is open, all its data has been read. Store the hash with the file's member.
+    fn close_file(&mut self) {
+        let Some(OpenFile { path, hash }) = self.open.take() else { return };
+        if let Some(file) = self.tree.member_mut(&path) {
+            file.hash = hash.digest128();
+        }
+    }
+
+    fn add_member(&mut self, mut member: Member) -> Result<(), Failed> {
+        let path = std::mem::take(&mut member.path);
+        let kind_with_names = member.kind.clone();
+        match &mut member.kind {
+            MemberKind::File(_) => self.open = Some(OpenFile { path: path.clone(), hash: Box::default() }),
+            // In an incremental backup, a directory lists all its names, and `tree.add` deletes the entries that the
+            // list lacks. The list is not needed after that, so the stored member does not keep it in memory.
+            MemberKind::Directory { names } => *names = None,
+            _ => {}
+        }
+        self.tree.add(path, &kind_with_names, HashedMember { member: Arc::new(member), hash: 0 })
+    }
+
+    /// After the last archive: how many of the restored files have expired, and so would be deleted again at once.
+    pub fn expired_files(&self) -> usize {
+        let members = self.tree.members().map(|hashed| &hashed.member);
+        let files = members.filter(|member| kind_of(&member.kind) != FileKind::Directory);
+        files.filter(|file| steps::expiry(&file.xattrs).is_ok_and(steps::has_passed)).count()
+    }
+
+    /// After the last archive: what a restore to `top` would change. This reads the contents of those live files that
+    /// have the size, the time and the owner of the restored ones.
+    pub async fn effects(mut self, client: &Client, top: &TreePath) -> Result<Vec<Effect>, Failure> {
+        self.close_file();
+        // The restored tree has a top, even if no member describes it.
+        self.tree.names.entry(Vec::new()).or_insert(Described::ImpliedDirectory);
+        let live = list(client, client.find(top).await?).await?;
+
+        let mut restored = PathMap::new();
+        for (path, described) in self.tree.names {
+            let found = live.get(&path);
+            let name = match described {
+                // There are no attributes to compare.
+                Described::ImpliedDirectory => {
+                    let is_unchanged = found.is_some_and(|found| found.kind == FileKind::Directory);
+                    RestoredName { kind: FileKind::Directory, is_unchanged }
+                }
+                // A restore leaves these out, because the sessions that owned them are not restored.
+                Described::Member(hashed) if hashed.is_ephemeral_file() => continue,
+                Described::Member(hashed) => {
+                    RestoredName { kind: hashed.kind(), is_unchanged: hashed.is_unchanged(client, found).await? }
+                }
+            };
+            restored.insert(path, name);
+        }
+        Ok(of_replacement(top, &live, &restored))
+    }
+}
+
+impl HashedMember {
+    fn kind(&self) -> FileKind {
+        kind_of(&self.member.kind)
+    }
+
+    fn is_ephemeral_file(&self) -> bool {
+        steps::expiry(&self.member.xattrs) == Ok(EPHEMERAL) && self.kind() != FileKind::Directory
+    }
+
+    /// Whether an equal inode was `found` at this member's path in the live tree.
+    async fn is_unchanged(&self, client: &Client, found: Option<&Attributes>) -> Result<bool, Failure> {
+        let Some(live) = found.filter(|found| found.kind == self.kind()) else { return Ok(false) };
+        match self.is_equal(client, live).await {
+            // A program has deleted the live file meanwhile.
+            Err(Failure::Refused(_)) => Ok(false),
+            is_equal => is_equal,
+        }
+    }
+
+    /// Whether a live inode of the same kind equals this member. The entries and the times of a directory do not count.
+    async fn is_equal(&self, client: &Client, live: &Attributes) -> Result<bool, Failure> {
+        let Member { kind, mode, uid, gid, mtime, xattrs, .. } = &*self.member;
+        let has_same_time = *mtime == live.mtime || live.kind == FileKind::Directory;
+        if (*mode, *uid, *gid) != (live.mode, live.uid, live.gid) || !has_same_time {
+            return Ok(false);
+        }
+
+        // Archives lack the attributes in which the root records the nightly backups, so these are ignored.
+        let live_xattrs = client.ask(ask::details(live.ino)).await?.xattrs;
+        let live_xattrs: HashSet<_> = live_xattrs.iter().filter(|(name, _)| !is_record(name)).collect();
+        if live_xattrs != xattrs.iter().collect() {
+            return Ok(false);
+        }
+
+        Ok(match kind {
+            MemberKind::File(content) => self.has_same_data(client, live, content).await?,
+            MemberKind::Symlink { target } => client.ask(ask::read_link(live.ino)).await? == *target,
+            MemberKind::CharDevice { rdev } | MemberKind::BlockDevice { rdev } => *rdev == live.rdev,
+            // A directory and a FIFO have nothing more to compare. A `Link` does not occur: for a hard link,
+            // `MemberTree` stores the member of the linked file.
+            MemberKind::Directory { .. } | MemberKind::Fifo | MemberKind::Link { .. } => true,
+        })
+    }
+
+    /// Whether a live file has the data of this member, whose size and holes are in `content`.
+    async fn has_same_data(&self, client: &Client, live: &Attributes, content: &Content) -> Result<bool, Failure> {
+        if content.size != live.size {
+            return Ok(false);
+        }
+        let data = content.data();
+        // Only the ranges in which the member has data are hashed, so further data would go unnoticed.
+        let has_more_data = live.allocated > data.iter().map(|segment| segment.length).sum();
+        if has_more_data {
+            return Ok(false);
+        }
+
+        let mut hash = Box::new(Xxh3::new());
+        for Segment { offset, length } in data {
+            let end = offset + length;
+            for start in (offset..end).step_by(PIECE_BYTES as usize) {
+                let piece = client.bytes(live.ino, start, PIECE_BYTES.min(end - start) as u32).await?;
+                hash.update(&piece);
+            }
+        }
+        Ok(hash.digest128() == self.hash)
+    }
+}
+
+/// The kind of inode that a member becomes. [`MemberTree`] stores no `Link`, so the result for that does not matter.
+fn kind_of(kind: &MemberKind) -> FileKind {
+    match kind {
+        MemberKind::File(_) | MemberKind::Link { .. } => FileKind::File,
+        MemberKind::Directory { .. } => FileKind::Directory,
+        MemberKind::Symlink { .. } => FileKind::Symlink,
+        MemberKind::Fifo => FileKind::Fifo,
+        MemberKind::CharDevice { .. } => FileKind::CharDevice,
+        MemberKind::BlockDevice { .. } => FileKind::BlockDevice,
+    }
+}

@@ -1,0 +1,134 @@
+//! Prepares the restore of a *source*, a file or directory in a snapshot, to a *target*, a path in the live tree. This
+//! makes all checks and lists the names to restore, but changes nothing.
+//!
+//! The user chooses what happens if the target exists ([`Existing`]): the restore fails, replaces the target, or keeps
+//! the target and adds only the missing names. A directory is built under a hidden name, and then made visible in one
+//! step. Its [`Plan`] says where the hidden directory goes, and which names the target has now.
+
+use super::checks::{check_directory, check_file, check_journals, check_parent_exists};
+use super::prepared::Restore;
+use crate::restore::effects::list;
+use crate::restore::journals::{JournalAge, Journals};
+use crate::restore::missing::{Destination, Missing, Target};
+use crate::restore::staging::Plan;
+use crate::{Client, Error, Existing, OptionNames, Result, Snapshot, TreePath};
+use keelfs_fs::*;
+use keelfs_proxy::Failure;
+
+impl Snapshot {
+    /// Check whether the path `from` of this snapshot can be restored to `to`, and list its names.
+    /// `options` has only the names of the caller's options, for the advice in errors.
+    #[doc(hidden)]
+    pub async fn prepare_restore(
+        &self,
+        from: &TreePath,
+        to: &TreePath,
+        existing: Existing,
+        options: &OptionNames,
+    ) -> Result<Restore> {
+        let failed = |error: Error| error.during("restore", to);
+        let live = self.client_of_live_tree();
+        let origin = format!("{from} of the snapshot '{}'", self.name());
+        let unreadable = |failure| Error::call("restore", &origin, &failure);
+        let source = self.client.resolve(from).await.map_err(unreadable)?;
+        check_parent_exists(&live, to).await.map_err(failed)?;
+        let found = live.find(to).await.map_err(|failure| failed(failure.into()))?;
+        let destination =
+            if from == to { Destination::FormerPath { snapshot: self.entry.index } } else { Destination::OtherPath };
+        let plan = plan_for_directory(&live, source, found, to, existing).await?;
+
+        // Refuse a restore that would destroy more than the user intends, or damage a database. `Keep` needs no such
+        // checks: it replaces nothing, and leaves out the names that would damage a database.
+        if existing != Existing::Keep {
+            match &plan {
+                Some(plan) => check_directory(plan, from, to, existing, options).map_err(failed)?,
+                None => check_file(&live, source, found, from, to, existing, options).await.map_err(failed)?,
+            }
+            check_journals(&live, source, to, destination.conflicting_journals(), options).await.map_err(failed)?;
+        }
+
+        let journal = self.journal_beside(from, source.kind).await.map_err(unreadable)?;
+        // This lists the snapshot: `live` can read it too, because the snapshot's inodes have numbers of their own.
+        let names = list(&live, Some(source)).await.map_err(unreadable)?;
+        let missing = match existing {
+            Existing::Keep => {
+                let target = Target { client: &live, path: to, found, destination };
+                Some(Missing::of(&names, target).await.map_err(failed)?)
+            }
+            Existing::Refuse | Existing::Replace => None,
+        };
+        let deleted_files_filter = deleted_files_filter(plan.as_ref(), source, found, destination);
+        // The directory may have been renamed since the snapshot.
+        let is_same_directory = from == to || found.is_some_and(|found| found.ino == source.ino.live());
+        let is_rollback = plan.is_some() && existing == Existing::Replace && is_same_directory;
+        Ok(Restore {
+            live,
+            origin,
+            to: to.clone(),
+            source,
+            rollback_to: is_rollback.then(|| self.entry.clone()),
+            found,
+            existing,
+            names,
+            plan,
+            missing,
+            journal,
+            deleted_files_filter,
+        })
+    }
+
+    /// A client that resolves paths in the live tree instead of the snapshot. It acts as the user root, so that it may
+    /// set any owner.
+    fn client_of_live_tree(&self) -> Client {
+        let mut live = self.client.as_root();
+        live.root = Ino::ROOT;
+        live
+    }
+
+    /// The journal that a database file has in this snapshot, such as `app.db-wal` beside `app.db`. It is not restored
+    /// with the file, so the user must be warned.
+    async fn journal_beside(&self, source: &TreePath, kind: FileKind) -> Result<Option<TreePath>, Failure> {
+        match kind {
+            FileKind::File => Journals::new(&self.client).journal_of(source, JournalAge::Any).await,
+            _ => Ok(None),
+        }
+    }
+}
+
+/// The plan, if a directory is to be built. `found` is what is at the target now.
+async fn plan_for_directory(
+    live: &Client,
+    source: Attributes,
+    found: Option<Attributes>,
+    to: &TreePath,
+    existing: Existing,
+) -> Result<Option<Plan>> {
+    // If only missing names are restored, a file at the target stays, and no names can be added below it.
+    let keeps_file = existing == Existing::Keep && found.is_some_and(|found| found.kind != FileKind::Directory);
+    if source.kind != FileKind::Directory || keeps_file {
+        return Ok(None);
+    }
+    // Like a backup, a snapshot records the quota and the expiry of the source, so the target gets both.
+    let is_like_backup = true;
+    Plan::new(live, to, is_like_backup).await.map(Some)
+}
+
+/// Selects the files that the restore replaces or deletes. A program that has such a file open does not see the
+/// restored one, so the caller asks which mounts still use these files, and warns the user.
+fn deleted_files_filter(
+    plan: Option<&Plan>,
+    source: Attributes,
+    found: Option<Attributes>,
+    destination: Destination,
+) -> DeletedFilesFilter {
+    let mut filter = plan.map(|plan| plan.deleted_files_filter(destination.is_former_path())).unwrap_or_default();
+    // `within` selects an inode with all that is or was below it.
+    if let Some(found) = found {
+        filter.within.push(found.ino);
+    }
+    // The source's original in the live tree may have been deleted before the restore, and still be open.
+    if destination.is_former_path() {
+        filter.within.push(source.ino.live());
+    }
+    filter
+}

@@ -1,0 +1,121 @@
+//! A restore from a snapshot that is ready to run, and what it tells the user beforehand: its warnings and its effects.
+//!
+//! The *source* is the file or directory in the snapshot, and the *target* is the path in the live tree that gets the
+//! copy. The user may ask for only the *missing* names (`--missing`): those that the source has and the target lacks.
+
+use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, list, of_replacement};
+use crate::restore::missing::Missing;
+use crate::restore::omitted;
+use crate::restore::staging::Plan;
+use crate::{Client, Error, Existing, OptionNames, Result, TreePath};
+use keelfs_fs::*;
+
+/// A missing name is left out if it would damage a database, as an old `app.db-wal` beside a newer `app.db` would.
+/// Warnings list at most so many of these names.
+const LEFT_OUT_SHOWN_MAX: usize = 10;
+
+/// A restore that has passed its checks, and has changed nothing yet.
+pub struct Restore {
+    /// A client that acts as root, and resolves paths in the live tree. It can read the snapshot too, by inode: the
+    /// number of an inode says to which snapshot it belongs, if to any.
+    pub(super) live: Client,
+    /// Names the source and its snapshot in messages.
+    pub(super) origin: String,
+    /// The target.
+    pub(super) to: TreePath,
+    /// The file or directory in the snapshot.
+    pub(super) source: Attributes,
+    /// The snapshot, if the restore rolls a directory back: it replaces the directory at its former path.
+    pub(super) rollback_to: Option<SnapshotEntry>,
+    /// What is at the target now.
+    pub(super) found: Option<Attributes>,
+    pub(super) existing: Existing,
+    /// All names at and below the source, by their paths from the source, such as `a/b`. The source has the empty path.
+    pub(super) names: PathMap<Attributes>,
+    /// How a directory is put in place. `None`: the source is no directory, or the target is a file that is kept.
+    pub(super) plan: Option<Plan>,
+    /// If only the missing names are restored: which names these are.
+    pub missing: Option<Missing>,
+    /// If the source is a database file: its journal in the snapshot, such as `app.db-wal`. The journal is not restored
+    /// with the file, so the user gets a warning.
+    pub(super) journal: Option<TreePath>,
+    /// A program that has a replaced or deleted file open does not see the restored one. This filter selects such
+    /// files, so that the caller can ask which mounts still use them, and warn the user.
+    pub deleted_files_filter: DeletedFilesFilter,
+}
+
+impl Restore {
+    /// Fail if a rollback would delete files only because snapshots omit them. `option` is the name of the option that
+    /// skips this check.
+    pub async fn check_omitted(&self, option: &str) -> Result {
+        let Some(snapshot) = &self.rollback_to else { return Ok(()) };
+        omitted::check_snapshot(&self.live, &self.to, snapshot, &self.names, option).await
+    }
+
+    /// What the user must know of the result. The advice names `options` as the user knows them: as flags of the
+    /// command line, or as methods of the library.
+    pub fn warnings(&self, options: &OptionNames) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if let Some(journal) = &self.journal
+            && self.count() > 0
+        {
+            warnings.push(format!(
+                "the snapshot also has the journal {journal}, without which this database may lack commits or be \
+                 damaged: restore their whole directory, for example to a new path with {}",
+                options.to
+            ));
+        }
+
+        let Some(Missing { left_out, is_mixed, .. }) = &self.missing else { return warnings };
+        let shown = left_out.iter().take(LEFT_OUT_SHOWN_MAX);
+        warnings.extend(shown.map(|(path, why)| format!("{path} is left out: {why}")));
+        if left_out.len() > LEFT_OUT_SHOWN_MAX {
+            warnings.push(format!("{} more names are left out", left_out.len() - LEFT_OUT_SHOWN_MAX));
+        }
+        if !left_out.is_empty() {
+            warnings.push(format!(
+                "to get an old database back, restore its whole directory: to a new path with {}, or with {}, which \
+                 undoes all later changes in that directory",
+                options.to, options.replace
+            ));
+        }
+        if *is_mixed {
+            warnings.push(format!(
+                "{} has also changed in other ways since the snapshot, so old and new files are mixed there. That can \
+                 confuse a database, a repository or a mail folder: restore only what was deleted",
+                self.to
+            ));
+        }
+        warnings
+    }
+
+    /// What [`Restore::run`] would change, sorted by path.
+    pub async fn effects(&self) -> Result<Vec<Effect>> {
+        if let Some(Missing { restored, .. }) = &self.missing {
+            let appear = |(path, file): (&Vec<u8>, &Attributes)| Effect {
+                path: self.to.join(path),
+                kind: EffectKind::Appear,
+                file: file.kind,
+            };
+            return Ok(restored.iter().map(appear).collect());
+        }
+
+        let failed = |error: Error| error.during("compare", &self.to);
+        let live = list(&self.live, self.found).await.map_err(|failure| failed(failure.into()))?;
+        let detector = ChangeDetector::of(&self.live, &self.source, self.found.as_ref()).await.map_err(failed)?;
+        let restored = self.names.iter().map(|(path, source)| {
+            let is_unchanged = live.get(path).is_some_and(|found| detector.is_unchanged(path, source, found));
+            (path.clone(), RestoredName { kind: source.kind, is_unchanged })
+        });
+        Ok(of_replacement(&self.to, &live, &restored.collect()))
+    }
+
+    /// The number of the names that are restored.
+    pub fn count(&self) -> u64 {
+        self.restored_names().len() as u64
+    }
+
+    pub(super) fn restored_names(&self) -> &PathMap<Attributes> {
+        self.missing.as_ref().map_or(&self.names, |missing| &missing.restored)
+    }
+}

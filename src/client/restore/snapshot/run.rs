@@ -1,0 +1,190 @@
+//! Runs a prepared restore: builds a copy of the *source*, a file or directory in a snapshot, under a hidden name, and
+//! puts it at the *target* in the live tree with one log entry.
+//!
+//! For example, the restore of the file `/notes` creates `/.keelfs-copy-…`, gives it the data and the attributes of the
+//! old file, and renames it. A directory is built like the tree of an archive: [`Staging`] manages the hidden
+//! directory, and an [`Upload`] fills it.
+//!
+//! The user may ask for only the *missing* names (`--missing`): those that the source has and the target lacks.
+
+use super::prepared::Restore;
+use crate::restore::effects::ChangeDetector;
+use crate::restore::staging::{Observer, Plan, Staging};
+use crate::restore::steps::StepSender;
+use crate::restore::tasks::in_task;
+use crate::restore::tasks::{Failed, shortened};
+use crate::restore::upload::{SavedAttributes, Top, Upload};
+use crate::restore::users::Tolerated;
+use crate::{Client, Error, ErrorKind, Existing, Result};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use keelfs_fs::*;
+use keelfs_proxy::{Failure, ask};
+use std::collections::HashMap;
+
+/// Inodes whose attributes are read ahead.
+const INODES_AHEAD: usize = 64;
+
+impl Restore {
+    /// Restore the names, and return [their number](Restore::count). `progress` is called with the number of names so
+    /// far.
+    pub async fn run<O: Observer>(
+        mut self,
+        tolerated: Tolerated,
+        observer: &mut O,
+        progress: impl FnMut(u64),
+    ) -> Result<u64> {
+        let count = self.count();
+        let restored = match self.plan.take() {
+            // Only the missing names were asked for, and none can come back.
+            _ if count == 0 => Ok(()),
+            // Only a directory has a plan.
+            Some(mut plan) => {
+                plan.tolerated = tolerated;
+                self.restore_directory(plan, observer, progress).await
+            }
+            None => self.restore_file().await.map_err(|error| error.during("restore", &self.to)),
+        };
+        let Err(error) = restored else { return Ok(count) };
+
+        // If the missing names exceed a quota, the node's refusal does not say which one. Find it for the user.
+        if let Some(missing) = &self.missing
+            && error.kind() == ErrorKind::QuotaExceeded
+            && let Some(full) = missing.full_quota(&self.live, &self.to).await
+        {
+            return Err(error.and(&format!("raise the quota of {full}")));
+        }
+        Err(error)
+    }
+
+    async fn restore_directory<O: Observer>(&self, plan: Plan, observer: &mut O, progress: impl FnMut(u64)) -> Result {
+        let staging = Staging::create(&self.live, plan, self.existing, O::warn).await?;
+        // To save useless work, the upload can stop as soon as it exceeds a quota. But that check assumes that the
+        // uploaded tree becomes the whole content of the target. This holds if all names are restored, or if nothing
+        // was `found` at the target. It does not hold if missing names are added to an existing target.
+        let checks_limits = self.missing.is_none() || self.found.is_none();
+        let upload = staging.upload(checks_limits);
+        let load = async { self.load(upload, progress).await.map_err(|error| error.in_archive(&self.origin)) };
+        Box::pin(staging.complete(load, observer)).await.map(drop)
+    }
+
+    /// Create the restored names below the hidden directory. Returns their number, and the attributes that the target
+    /// gets later.
+    ///
+    /// If only the missing name `a/b` is restored, the upload creates `a` too, with default attributes. That does no
+    /// harm, because the live directory `a` keeps its own attributes when `b` is added to it.
+    async fn load(&self, mut upload: Upload, mut progress: impl FnMut(u64)) -> Result<(u64, Top), Failed> {
+        let names = self.restored_names();
+        let sources: Vec<Attributes> = names.values().copied().collect();
+        let client = self.live.clone();
+        let reads = stream::iter(sources).map(move |source| in_task(describe(client.clone(), source)));
+        let mut descriptions = reads.buffered(INODES_AHEAD);
+
+        // The first name of each file that has several. The other names become links to it.
+        let mut first_names = HashMap::<Ino, &[u8]>::new();
+        for (done, (path, source)) in (1..).zip(names) {
+            // There is one description for each name, in the same order, so the stream does not end early.
+            let Some(description) = descriptions.next().await else { break };
+            let (node, metadata) =
+                description.map_err(|failure| Failed { path: shortened(path), why: failure.into() })?;
+            match (self.live_link(source), first_names.get(&source.ino)) {
+                (Some(ino), _) => upload.link_to_live(path, ino, source.allocated).await?,
+                (None, Some(first)) => upload.link(path, first).await?,
+                // A new copy. A file shares the data of its source, so no bytes are copied.
+                (None, None) => upload.share(path.clone(), *source, node, metadata).await?,
+            }
+            if source.kind != FileKind::Directory && source.nlink > 1 {
+                first_names.entry(source.ino).or_insert(path);
+            }
+            progress(done);
+        }
+        upload.end_archive().await?;
+        Ok((self.count(), upload.finish().await?))
+    }
+
+    /// A missing hard link whose file still exists comes back as a link to that file, instead of as a copy. Returns the
+    /// live file, if this source is such a case.
+    fn live_link(&self, source: &Attributes) -> Option<Ino> {
+        self.missing.as_ref()?.links.get(&source.ino).copied()
+    }
+
+    /// Restore anything but a directory. The copy is built under a hidden name in the target's directory, and is then
+    /// renamed, as an editor saves a file.
+    async fn restore_file(&self) -> Result {
+        if self.target_equals_source().await? {
+            return Ok(());
+        }
+        // A cluster that has a snapshot always knows the commands for restores, the `RestoreStep`s, because they need
+        // no newer format than snapshots do.
+        let steps = StepSender { client: self.live.clone() };
+        let Location { parent: directory, name: to } = self.live.locate(&self.to).await?;
+        let name = format!(".keelfs-copy-{}", uuid::Uuid::new_v4().simple());
+        let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
+        let hidden = Location { parent: directory, name: name.clone() };
+
+        let build_and_rename = async {
+            // The restore steps call the hidden inode `inner`. They rename it from `name` to `to`, within `directory`.
+            let inner = self.build_file(&steps, hidden.clone()).await?;
+            let step = if self.existing == Existing::Replace {
+                RestoreStep::Replace { directory, name, inner, to }
+            } else {
+                RestoreStep::Rename { directory, name, inner, to }
+            };
+            steps.submit(Command::Restore(step)).await
+        };
+        let Err(failure) = build_and_rename.await else { return Ok(()) };
+        // If the removal fails too, the first error matters more.
+        let _ = steps.unlink(hidden).await;
+        Err(failure.into())
+    }
+
+    /// Create the copy, or the missing hard link, at the `hidden` name. Returns its inode.
+    async fn build_file(&self, steps: &StepSender, hidden: Location) -> Result<Ino, Failure> {
+        if let Some(ino) = self.live_link(&self.source) {
+            steps.link(ino, hidden).await?;
+            return Ok(ino);
+        }
+        let (node, metadata) = describe(self.live.clone(), self.source).await?;
+        let made = steps.make(hidden, node, AttributeChanges::default(), Bytes::new()).await?;
+        // The copy must not keep an expiry or access lists that it has inherited from the target's directory.
+        steps.disinherit(&made).await?;
+        steps.share(&self.source, made.ino).await?;
+        metadata.apply(steps, made.ino).await?;
+        Ok(made.ino)
+    }
+
+    /// Whether the file at the target equals the source already.
+    async fn target_equals_source(&self) -> Result<bool> {
+        let Some(found) = &self.found else { return Ok(false) };
+        if found.size != self.source.size || found.mtime != self.source.mtime {
+            return Ok(false);
+        }
+        let detector = ChangeDetector::of(&self.live, &self.source, Some(found)).await?;
+        // The detector takes paths from the top of the compared trees, and this file is the top.
+        let top_path = b"";
+        Ok(detector.is_unchanged(top_path, &self.source, found))
+    }
+}
+
+/// What a copy of an inode needs, beside its data.
+async fn describe(client: Client, source: Attributes) -> Result<(NewNode, SavedAttributes), Failure> {
+    let Attributes { ino, kind, mode, uid, gid, rdev, size, atime, mtime, .. } = source;
+    let node = match kind {
+        FileKind::File => NewNode::File,
+        FileKind::Directory => NewNode::Directory,
+        FileKind::Symlink => NewNode::Symlink { target: client.ask(ask::read_link(ino)).await? },
+        FileKind::Fifo => NewNode::Fifo,
+        FileKind::Socket => NewNode::Socket,
+        FileKind::CharDevice => NewNode::CharDevice { rdev },
+        FileKind::BlockDevice => NewNode::BlockDevice { rdev },
+    };
+    let changes = AttributeChanges {
+        mode: Some(mode),
+        uid: Some(uid),
+        gid: Some(gid),
+        size: if kind == FileKind::File { Some(size) } else { None },
+        atime: Some(TimeChange::To(atime)),
+        mtime: Some(TimeChange::To(mtime)),
+    };
+    Ok((node, SavedAttributes { changes, xattrs: client.ask(ask::details(ino)).await?.xattrs }))
+}

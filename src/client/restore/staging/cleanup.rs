@@ -1,0 +1,179 @@
+//! Cleans up after a restore. A restore builds the tree in a hidden directory, and then *publishes* it: one command
+//! makes the tree visible at the *target*, the path that is restored. What is left to do depends on the result:
+//!
+//! * The target did not exist, and the hidden directory has become the target by a *rename*. Nothing is deleted.
+//! * The target existed. The hidden directory is inside it, and the two have *exchanged* some or all entries. The
+//!   hidden directory now has the entries that were replaced, and is deleted.
+//! * The restore has failed. The hidden directory has the unfinished tree, and is deleted. The error says whether the
+//!   target has changed, and how to delete what is left.
+//!
+//! Once the tree is published, the restore has succeeded, so a failure of the cleanup causes at most a warning.
+
+use super::hidden::Staging;
+use super::plan::{Placement, TargetQuota};
+use crate::restore::steps;
+use crate::restore::upload::Top;
+use crate::{Error, Existing, remove_entry};
+use keelfs_fs::*;
+use keelfs_proxy::{Failure, ask};
+use std::time::Duration;
+
+/// After a failure, the hidden directory is deleted. If the deletion takes longer than this, a warning announces it.
+const SILENT_TIME: Duration = Duration::from_secs(1);
+
+impl Staging {
+    /// After the tree is published: delete what it has replaced, unless `interrupted` comes first. Then give the target
+    /// the time and the expiry in `top`, which describes the *saved* directory, the top of the tree that is restored.
+    pub(super) async fn finish_target(&self, top: &Top, interrupted: impl Future<Output = ()>) {
+        let Placement::Exchange { old, quota: target_quota } = &self.plan.placement else {
+            // After a rename, the hidden directory is the target, and lacks only its expiry.
+            return self.set_expiry(self.ino(), top.expiry).await;
+        };
+        if self.only_adds() {
+            // Only missing names were added (`--missing`). The target keeps all its attributes, and nothing was
+            // replaced. Only the hidden directory must go.
+            return self.remove_old().await;
+        }
+
+        let old_quota = steps::quota(&old.xattrs).unwrap_or_default();
+        self.finish_quota(old_quota, top.quota, *target_quota);
+        tokio::select! {
+            () = self.remove_old() => {}
+            () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with {}", self.removal_command())),
+        }
+        // In an exchange, the parent of the hidden directory is the target itself.
+        self.set_parent_mtime(top.mtime).await;
+
+        // The root cannot expire.
+        let target = self.plan.parent.ino;
+        if target != Ino::ROOT {
+            // If a backup has no expiry for its directory, the target loses its own.
+            let default = self.plan.is_backup.then_some(ExpiryChange::Clear);
+            self.set_expiry(target, top.expiry.or(default)).await;
+        }
+    }
+
+    /// If the `saved` directory had another quota than the target's `old` one, tell the user which quota the target has
+    /// now.
+    fn finish_quota(&self, old: Quota, saved: Quota, target_quota: TargetQuota) {
+        // If the archive of another program has no quota, that says nothing about the saved directory.
+        let is_saved_known = self.plan.is_backup || saved.is_limited();
+        if old == saved || !is_saved_known {
+            return;
+        }
+        let path = &self.plan.path;
+        let text = |quota: Quota| if quota.is_limited() { syntax::quota_text(quota) } else { "none".into() };
+        let old = text(old);
+        let new = text(saved);
+        (self.warn)(&match target_quota {
+            TargetQuota::Replaced => format!("the quota of {path} was {old}, and is now that of the backup: {new}"),
+            TargetQuota::Kept => format!("the quota of {path} stays {old}; the restored directory had {new}"),
+        })
+    }
+
+    async fn set_expiry(&self, ino: Ino, expiry: Option<ExpiryChange>) {
+        let Some(expiry) = expiry else { return };
+        if let Err(failure) = self.steps.submit(Command::SetExpiry { ino, expiry }).await {
+            (self.warn)(&format!("cannot restore the expiry of {}: {failure}", self.plan.path));
+        }
+    }
+
+    /// Remove the hidden directory, which has the old entries after an exchange.
+    async fn remove_old(&self) {
+        let Staging { hidden, hidden_path, steps, .. } = self;
+        let parent = self.plan.parent.ino;
+        let removed = if self.existing == Existing::Refuse {
+            // This restore may delete no files, and has found the target empty. But others may have created files there
+            // since, which are now in the hidden directory. So that directory is removed only if it is empty.
+            let command = Command::RemoveDirectory { parent, name: hidden.name.clone(), expected: Some(self.ino()) };
+            steps.submit(command).await
+        } else {
+            remove_entry(&steps.client, parent, hidden).await
+        };
+        match removed {
+            Ok(()) => {}
+            Err(Failure::Refused(Refusal::NotEmpty)) => (self.warn)(&format!(
+                "{} was empty at the start: what others have created there since is now in {hidden_path}",
+                self.plan.path
+            )),
+            Err(failure) => (self.warn)(&format!(
+                "cannot delete what was replaced: {failure}; delete it with {}",
+                self.removal_command()
+            )),
+        }
+    }
+
+    /// Set the modification time of the directory that contained the hidden one. Removing the hidden directory has
+    /// changed that time. A failure is ignored.
+    async fn set_parent_mtime(&self, mtime: Option<TimeChange>) {
+        let changes = AttributeChanges { mtime, ..AttributeChanges::default() };
+        let _ = self.steps.set_attributes(self.plan.parent.ino, changes).await;
+    }
+
+    /// Tell the user how to go on if it is unknown whether the tree was published. The hidden directory then stays.
+    pub(super) fn with_advice_for_unknown_outcome(&self, error: Error) -> Error {
+        let path = &self.plan.path;
+        let hidden_path = &self.hidden_path;
+        let advice = match self.existing {
+            Existing::Replace => "Repeating this restore is safe",
+            // --replace would delete files that this restore was told to keep.
+            Existing::Refuse | Existing::Keep => "If files are still missing, repeat this restore",
+        };
+        error.and(&format!(
+            "{path} has either the old or the restored files, and {hidden_path} may have the others. {advice}. When \
+             {path} is complete, delete any remainder with {}",
+            self.removal_command()
+        ))
+    }
+
+    /// Delete the tree that was not published, unless `interrupted` comes first. Returns the restore's `error`, with
+    /// the remark that the target has not changed, and with how to delete what is left.
+    pub(super) async fn discard_tree(&self, error: Error, interrupted: impl Future<Output = ()>) -> Error {
+        let path = &self.plan.path;
+        // This future never ends. It only prints its warning while the removal runs.
+        let warn_if_slow = async {
+            tokio::time::sleep(SILENT_TIME).await;
+            (self.warn)("deleting the unfinished copy; Ctrl-C leaves it");
+            std::future::pending().await
+        };
+        let is_removed = tokio::select! {
+            removed = self.remove_hidden() => removed.is_ok(),
+            () = warn_if_slow => false,
+            () = interrupted => false,
+        };
+        let error = error.and(&format!("{path} was not changed"));
+        if is_removed {
+            error
+        } else {
+            error.and(&format!("delete the unfinished copy with {}", self.removal_command()))
+        }
+    }
+
+    /// The shell command with which the user can delete the hidden directory.
+    fn removal_command(&self) -> String {
+        format!("`keelfs rm --recursive {}`", bash_word(&self.hidden_path.as_bytes().escape_ascii().to_string()))
+    }
+
+    /// Remove the hidden directory with the unfinished tree.
+    async fn remove_hidden(&self) -> Result<(), Failure> {
+        let client = &self.steps.client;
+        let parent = &self.plan.parent;
+        let parent_now = client.ask(ask::attributes(parent.ino)).await?;
+        remove_entry(client, parent.ino, &self.hidden).await?;
+
+        // Creating and removing the hidden directory has changed the parent's modification time. Put the old time back,
+        // unless others have changed the parent too. A directory's version is the log index of the last change of its
+        // names, and the creation gave both directories the same version.
+        let is_parent_otherwise_unchanged = parent_now.version == self.hidden.attributes.version;
+        if is_parent_otherwise_unchanged {
+            self.set_parent_mtime(Some(TimeChange::To(parent.mtime))).await;
+        }
+        Ok(())
+    }
+}
+
+/// Quote a path that has escapes as in `\xff`, for a command that the user will copy into bash.
+pub fn bash_word(escaped: &str) -> String {
+    let is_plain = escaped.chars().all(|sign| sign.is_ascii_alphanumeric() || "/.-_".contains(sign));
+    if is_plain { escaped.into() } else { format!("$'{escaped}'") }
+}

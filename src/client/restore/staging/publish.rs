@@ -1,0 +1,125 @@
+//! *Publishes* a restored tree. So that programs never see a part of it, the tree was [built in a hidden
+//! directory](super). Now one command makes it visible at the *target*, the path that is restored.
+//!
+//! * If the target does not exist, the hidden directory is *renamed* to it.
+//! * Otherwise the hidden directory is inside the target. A *merge* swaps only those entries of the two that differ, at
+//!   any depth. If the target is empty, or the nodes refuse the merge, an *exchange* swaps all entries.
+//! * A restore with `--missing` *only adds* the names that an existing target lacks. That is always a merge.
+//!
+//! These commands are [`RestoreStep`]s. They identify the hidden directory by its parent `directory`, its `name` there,
+//! and its inode `inner`.
+
+use super::hidden::Staging;
+use super::plan::{Placement, TargetQuota, read_attributes};
+use crate::restore::steps::copy_records;
+use crate::restore::upload::{ABOVE_QUOTA, TOO_MANY_NAMES, Top};
+use crate::{Error, ErrorKind};
+use keelfs_fs::*;
+use keelfs_proxy::Failure;
+
+/// A restore that has failed, and what has become of its target.
+pub(super) enum FailedRestore {
+    TargetUnchanged(Error),
+    /// The publishing command got no reply, so the tree may have become visible after all.
+    OutcomeUnknown(Error),
+}
+
+impl Staging {
+    /// Make the tree visible.
+    pub(super) async fn publish(&self, top: &Top) -> Result<(), FailedRestore> {
+        let published = match &self.plan.placement {
+            Placement::Rename(to) => self.rename(to, top.quota).await,
+            Placement::Exchange { .. } if self.only_adds() => self.add_missing_names().await,
+            Placement::Exchange { quota: TargetQuota::Kept, .. } => self.replace_entries(None).await,
+            Placement::Exchange { quota: TargetQuota::Replaced, .. } => self.replace_entries(Some(top.quota)).await,
+        };
+        published.map_err(|failure| match failure {
+            Failure::Unknown => FailedRestore::OutcomeUnknown(self.explain(&failure)),
+            _ => FailedRestore::TargetUnchanged(self.explain(&failure)),
+        })
+    }
+
+    /// The error for the user if the publishing has failed.
+    fn explain(&self, failure: &Failure) -> Error {
+        let path = &self.plan.path;
+        let why = match failure {
+            Failure::Refused(Refusal::TOO_MUCH_WORK) if self.only_adds() => {
+                "too much is missing for one step; restore its subdirectories one by one, or all of it into a new \
+                 directory, without --missing"
+            }
+            Failure::Refused(Refusal::TOO_MUCH_WORK) => TOO_MANY_NAMES,
+            // When names are only added, the quotas of the target and below it apply too, and not only those above it.
+            Failure::Refused(Refusal::QuotaExceeded) if self.only_adds() => {
+                let why = "the missing files would exceed a quota (see `keelfs quota`)";
+                return Error::new(ErrorKind::QuotaExceeded, why).during("restore", path);
+            }
+            Failure::Refused(Refusal::QuotaExceeded) => ABOVE_QUOTA,
+            _ => return Error::call("restore", path, failure),
+        };
+        Error::other(format!("cannot restore {path}: {why}"))
+    }
+
+    /// Give the hidden directory the saved `quota`, and then the target's name, `to`.
+    async fn rename(&self, to: &Name, quota: Quota) -> Result<(), Failure> {
+        let directory = self.plan.parent.ino;
+        let name = self.hidden.name.clone();
+        let inner = self.ino();
+        if quota.is_limited() {
+            self.steps.submit(Command::SetQuota { ino: inner, quota }).await?;
+        }
+
+        self.steps.submit(Command::Restore(RestoreStep::Rename { directory, name, inner, to: to.clone() })).await
+    }
+
+    /// Add the names that the existing target lacks. The target keeps its quota. If the merge is refused, no exchange
+    /// may follow, because it would remove the existing names.
+    async fn add_missing_names(&self) -> Result<(), Failure> {
+        self.merge(None).await
+    }
+
+    /// Replace the entries of the existing target. Without a `new_quota`, the target keeps its own.
+    async fn replace_entries(&self, new_quota: Option<Quota>) -> Result<(), Failure> {
+        self.preserve_nightly_records().await?;
+        // A merge keeps the inodes of unchanged files, but an empty target has none.
+        if self.plan.old_names.is_empty() {
+            return self.exchange(new_quota).await;
+        }
+
+        let merged = self.merge(new_quota).await;
+        if merged != Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) {
+            return merged;
+        }
+        (self.warn)(&format!(
+            "replacing all directories and files below {}, also unchanged ones, because it is too large to compare in one \
+             step; afterwards, restart the containers and programs that use them",
+            self.plan.path
+        ));
+        self.exchange(new_quota).await
+    }
+
+    /// The root has extended attributes that record the nightly backups, and these must survive the restore. The target
+    /// will get the attributes of the hidden directory, so copy the records there.
+    async fn preserve_nightly_records(&self) -> Result<(), Failure> {
+        // The target exists, so it is the `parent` of the hidden directory.
+        let target_now = read_attributes(&self.steps.client, &self.plan.parent).await?;
+        copy_records(&self.steps.client, target_now.xattrs, self.ino()).await
+    }
+
+    async fn exchange(&self, new_quota: Option<Quota>) -> Result<(), Failure> {
+        let inner = self.ino();
+        let directory = self.plan.parent.ino;
+        let name = self.hidden.name.clone();
+        self.steps.submit(Command::Restore(RestoreStep::Exchange { directory, name, inner, quota: new_quota })).await
+    }
+
+    async fn merge(&self, new_quota: Option<Quota>) -> Result<(), Failure> {
+        let merge = RestoreStep::Merge {
+            directory: self.plan.parent.ino,
+            name: self.hidden.name.clone(),
+            inner: self.ino(),
+            quota: new_quota,
+            only_adds: self.only_adds(),
+        };
+        self.steps.submit(Command::Restore(merge)).await
+    }
+}

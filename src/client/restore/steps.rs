@@ -1,0 +1,199 @@
+//! Sends the commands that restore one inode, and parses the expiry and the quota that were saved with the inode.
+//!
+//! A restore builds its tree in a hidden directory, and then replaces the old tree in one step. So both trees exist for
+//! a while, and with ordinary commands, a directory that fills more than half of its quota could not be restored. A
+//! restore therefore uses its own commands, the [`RestoreStep`]s. Quotas can refuse only the step that makes the tree
+//! visible.
+//!
+//! A backup stores the expiry and the quota of an inode among its extended attributes, as `user.keelfs.expires` and
+//! `user.keelfs.quota`.
+
+use crate::Client;
+use bytes::Bytes;
+use keelfs_fs::syntax::{self, Virtual};
+use keelfs_fs::*;
+use keelfs_proxy::Failure;
+use keelfs_proxy::ask::Copied;
+use std::time::UNIX_EPOCH;
+
+/// The expiry by which a backup marks an ephemeral inode: the earliest possible time. Such an inode ends with the
+/// session that owns it, and sessions are not restored. So a restore leaves out the files with this mark.
+pub const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds: 1 });
+
+/// Sends the commands of a restore.
+#[derive(Clone)]
+pub struct StepSender {
+    /// Acts as root, because a restore sets any owner, and quotas.
+    pub client: Client,
+}
+
+impl StepSender {
+    pub async fn submit(&self, command: Command) -> Result<(), Failure> {
+        self.client.run(command).await
+    }
+
+    /// Create an inode with these attributes. A regular file gets `data` as its content.
+    pub async fn make(
+        &self,
+        at: Location,
+        node: NewNode,
+        changes: AttributeChanges,
+        data: Bytes,
+    ) -> Result<Attributes, Failure> {
+        let Location { parent, name } = at;
+        let length = data.len() as u32;
+        let step = RestoreStep::Make { parent, name, node, changes, length };
+        self.client.execute(Command::Restore(step), data).await
+    }
+
+    /// As [`StepSender::make`], for an inode that is to expire.
+    ///
+    /// Nothing may expire while the tree is being built, so the saved deadline is set only at the end of the restore.
+    /// But a snapshot leaves out only the inodes that have a deadline, and would keep this inode's data. So the inode
+    /// first gets a provisional deadline, a year away, and only then its data.
+    pub async fn make_expiring(
+        &self,
+        at: Location,
+        node: NewNode,
+        changes: AttributeChanges,
+        data: Bytes,
+    ) -> Result<Ino, Failure> {
+        const YEAR_NS: u64 = 365 * 24 * 3600 * 1_000_000_000;
+        let ino = self.make(at, node, changes, Bytes::new()).await?.ino;
+        self.submit(Command::SetExpiry { ino, expiry: ExpiryChange::After { ns: YEAR_NS } }).await?;
+        if !data.is_empty() {
+            self.write(ino, 0, data).await?;
+            // The write has changed the times.
+            self.set_attributes(ino, changes).await?;
+        }
+        Ok(ino)
+    }
+
+    pub async fn write(&self, ino: Ino, offset: u64, data: Bytes) -> Result<(), Failure> {
+        let length = data.len() as u32;
+        let command = Command::Restore(RestoreStep::Write { ino, offset, length });
+        self.client.submit(command, data).await.map(drop)
+    }
+
+    /// Let the file `to` share the data of the file `from` in a snapshot, without copying the bytes. One command may
+    /// cover only a part of the file, so it is repeated. A file that consists only of holes needs no command.
+    pub async fn share(&self, from: &Attributes, to: Ino) -> Result<(), Failure> {
+        let mut offset = 0;
+        while from.allocated > 0 && offset < from.size {
+            let copy = Command::Restore(RestoreStep::Copy { from: from.ino, to, offset });
+            let Copied(bytes) = self.client.execute(copy, Bytes::new()).await?;
+            offset += bytes;
+        }
+        Ok(())
+    }
+
+    pub async fn link(&self, ino: Ino, Location { parent, name }: Location) -> Result<(), Failure> {
+        self.submit(Command::Restore(RestoreStep::Link { ino, parent, name })).await
+    }
+
+    pub async fn unlink(&self, Location { parent, name }: Location) -> Result<(), Failure> {
+        self.submit(Command::Unlink { parent, name, expected: None }).await
+    }
+
+    pub async fn set_attributes(&self, ino: Ino, changes: AttributeChanges) -> Result<(), Failure> {
+        self.submit(Command::SetAttributes { ino, changes }).await
+    }
+
+    /// Set these extended attributes. Call this after setting the owner and the content, because changing those removes
+    /// the attribute with the file's capabilities.
+    ///
+    /// Two kinds are skipped: the expiry, which is set at the end of the restore, and the attributes in which the root
+    /// records the nightly backups, which describe the cluster and not its files.
+    pub async fn set_xattrs(&self, ino: Ino, xattrs: &[(Bytes, Bytes)]) -> Result<(), Failure> {
+        for (name, value) in xattrs.iter().filter(|(name, _)| !is_virtual(name, Virtual::Expires) && !is_record(name)) {
+            let command = match AclKind::named(name) {
+                // Setting an access list would otherwise clear the setgid bit of the restored mode.
+                Some(kind) => Command::SetAcl { ino, kind, acl: Some(value.clone()), keep_setgid: true },
+                None => {
+                    // As on a mount, an attribute such as `user.keelfs.quota` becomes a command of its own kind. The
+                    // body can be dropped: only `user.keelfs.cas` yields one, and keelfs never saves that attribute.
+                    let (command, _body) = syntax::set_attribute(ino, name, value, XattrMode::Any)?;
+                    command
+                }
+            };
+            self.submit(command).await?;
+        }
+        Ok(())
+    }
+
+    /// Remove the expiry and the access lists that a new inode has inherited from its directory.
+    pub async fn disinherit(&self, &Attributes { ino, kind, .. }: &Attributes) -> Result<(), Failure> {
+        self.submit(Command::SetExpiry { ino, expiry: ExpiryChange::Clear }).await?;
+        let lists: &[AclKind] = match kind {
+            FileKind::Directory => &[AclKind::Access, AclKind::Default],
+            FileKind::Symlink => &[],
+            _ => &[AclKind::Access],
+        };
+        for &kind in lists {
+            self.submit(Command::SetAcl { ino, kind, acl: None, keep_setgid: true }).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether `name` is the name of the computed attribute `which`, such as `user.keelfs.expires`.
+pub fn is_virtual(name: &[u8], which: Virtual) -> bool {
+    syntax::virtual_name(name).and_then(Virtual::named) == Some(which)
+}
+
+/// Parse the expiry among these extended attributes. `None`: they have none.
+///
+/// The parser for users, [`syntax::parse_expires`], accepts only plausible times. A backup may have any positive number
+/// of seconds, such as that of [`EPHEMERAL`]. So such numbers are parsed here, and only other values by that parser.
+pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal> {
+    let Some((_, value)) = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::Expires)) else { return Ok(None) };
+    // The word `inside` may follow the number. The file then has its deadline from a folder for temporary files, and
+    // loses the deadline when it is moved out of that folder.
+    let inside = syntax::strip_inside(value);
+    let digits = std::str::from_utf8(inside.unwrap_or(value)).ok();
+    match digits.and_then(|digits| digits.parse().ok()) {
+        Some(unix_seconds @ 1..) if inside.is_some() => Ok(Some(ExpiryChange::InsideAt { unix_seconds })),
+        Some(unix_seconds @ 1..) => Ok(Some(ExpiryChange::At { unix_seconds })),
+        _ => syntax::parse_expires(value).map(Some),
+    }
+}
+
+/// Whether this expiry is a time that has passed, so that the restored file will be deleted again at once. This is
+/// false for [`EPHEMERAL`], because a file with that mark is left out of the restored tree.
+pub fn has_passed(expiry: Option<ExpiryChange>) -> bool {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
+    let Some(ExpiryChange::At { unix_seconds } | ExpiryChange::InsideAt { unix_seconds }) = expiry else {
+        return false;
+    };
+    unix_seconds <= now && expiry != EPHEMERAL
+}
+
+/// Remove the deadline from these extended attributes, for `--no-expiry`. Two values of the expiry stay:
+///
+/// * [`EPHEMERAL`], so that the restore still leaves out an ephemeral file. The presence of such a file would claim
+///   that its program runs.
+/// * `0`, which says that the file never expires, even in a folder for temporary files.
+pub fn drop_expiry(xattrs: &mut Vec<(Bytes, Bytes)>) {
+    if expiry(xattrs) != Ok(EPHEMERAL) {
+        xattrs.retain(|(name, value)| !is_virtual(name, Virtual::Expires) || value == "0");
+    }
+}
+
+/// The quota among these attributes; without one, a quota without limits.
+pub fn quota(xattrs: &[(Bytes, Bytes)]) -> Result<Quota, Refusal> {
+    let found = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::Quota));
+    found.map_or(Ok(Quota::default()), |(_, value)| syntax::parse_quota(value))
+}
+
+/// Copy the records of the nightly backup among `xattrs` to the directory `ino`. Other extended attributes are skipped.
+pub async fn copy_records(client: &Client, xattrs: Vec<(Bytes, Bytes)>, ino: Ino) -> Result<(), Failure> {
+    for (name, value) in xattrs.into_iter().filter(|(name, _)| is_record(name)) {
+        client.run(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;
+    }
+    Ok(())
+}
+
+/// Whether the extended attribute with this name is a record of the nightly backup.
+pub fn is_record(attribute: &[u8]) -> bool {
+    attribute.starts_with(syntax::NIGHTLY_RECORD_PREFIX.as_bytes())
+}

@@ -1,0 +1,118 @@
+//! What an upload remembers: all names and inodes that it has created, or is creating.
+//!
+//! An *upload* builds a restored tree below a hidden directory, which one command later makes visible. Each name in an
+//! archive becomes a *task* that sends its commands, and many tasks run at once. The parent module has the numbered
+//! [rules](super) that order the tasks.
+//!
+//! Paths are resolved only in this tree in memory, and never in the cluster. An inode is entered here before its task
+//! has created it. So the tree refers to inodes by their positions in two lists, and learns their numbers later.
+
+use super::attributes::SavedAttributes;
+use super::headroom::Headroom;
+use crate::restore::steps::{self, StepSender};
+use crate::restore::tasks::Tasks;
+use keelfs_fs::*;
+use std::collections::HashMap;
+use std::sync::Arc;
+use tokio::sync::SetOnce;
+use tokio_util::task::TaskTracker;
+
+/// The position of the hidden directory in [`Upload::directories`].
+pub(super) const TOP: usize = 0;
+
+/// The number of an inode that may not exist yet. The task that creates the inode sets it, and other tasks wait for it.
+pub(super) type Created = Arc<SetOnce<Ino>>;
+
+/// Fills the hidden directory. Call [`Upload::add`] for each item, [`Upload::end_archive`] after each archive, and
+/// [`Upload::finish`] after the last one.
+pub struct Upload {
+    /// Sends the commands that create and change the inodes.
+    pub(super) steps: StepSender,
+    pub(super) tasks: Tasks,
+    /// All directories so far, including those that were removed again. The first one is the hidden directory.
+    pub(super) directories: Vec<Directory>,
+    /// All other inodes so far, including those that were removed again.
+    pub(super) files: Vec<File>,
+    pub(super) open: Option<OpenFile>,
+    /// How much more the upload may create, for example within the quotas. `None`: these limits are checked only when
+    /// the tree becomes visible.
+    pub(super) headroom: Option<Headroom>,
+}
+
+/// What a name refers to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Child {
+    /// A position in [`Upload::directories`].
+    Directory(usize),
+    /// A position in [`Upload::files`].
+    File(usize),
+}
+
+pub(super) struct Directory {
+    pub(super) ino: Created,
+    /// Only for messages.
+    pub(super) path: Vec<u8>,
+    pub(super) entries: HashMap<Box<[u8]>, Child>,
+    /// What the directory gets after the last archive.
+    pub(super) metadata: SavedAttributes,
+}
+
+/// Any inode that is no directory.
+pub(super) struct File {
+    pub(super) ino: Created,
+    /// The number of the newest task that creates, completes or links this inode, or 0 until the first such task has
+    /// started. A name of the file may be removed only after all these tasks have ended. Waiting for the newest one is
+    /// enough, because [`Tasks::wait_for`] waits for all earlier tasks too.
+    pub(super) last_task: u64,
+    /// The size of its data, which counts for quotas.
+    pub(super) bytes: u64,
+    pub(super) expiry: Option<ExpiryChange>,
+}
+
+/// The file whose data is being read from the archive.
+pub(super) struct OpenFile {
+    /// A position in [`Upload::files`].
+    pub(super) file: usize,
+    pub(super) path: Vec<u8>,
+    /// What the file gets after its data.
+    pub(super) metadata: SavedAttributes,
+    /// The tasks that write its data.
+    pub(super) writes: TaskTracker,
+}
+
+impl Upload {
+    /// `metadata` is what the hidden directory gets unless an archive describes it.
+    pub fn new(steps: StepSender, hidden: Ino, metadata: SavedAttributes, headroom: Option<Headroom>) -> Upload {
+        let top =
+            Directory { ino: Arc::new(SetOnce::from(hidden)), path: Vec::new(), entries: HashMap::new(), metadata };
+        Upload { steps, tasks: Tasks::default(), directories: vec![top], files: Vec::new(), open: None, headroom }
+    }
+
+    /// Remember a file, and return its position.
+    pub(super) fn push_file(&mut self, ino: Created, bytes: u64, expiry: Option<ExpiryChange>) -> usize {
+        self.files.push(File { ino, last_task: 0, bytes, expiry });
+        self.files.len() - 1
+    }
+
+    pub(super) fn find(&self, path: &[u8]) -> Option<Child> {
+        let mut at = Child::Directory(TOP);
+        for name in path.split(|byte| *byte == b'/') {
+            let Child::Directory(directory) = at else { return None };
+            at = *self.directories[directory].entries.get(name)?;
+        }
+        Some(at)
+    }
+
+    /// After the last archive: how many of the restored files have expired, and so will be deleted again at once.
+    pub fn expired_files(&self) -> usize {
+        let mut expired = 0;
+        let mut unvisited = vec![Child::Directory(TOP)];
+        while let Some(child) = unvisited.pop() {
+            match child {
+                Child::Directory(directory) => unvisited.extend(self.directories[directory].entries.values()),
+                Child::File(file) => expired += usize::from(steps::has_passed(self.files[file].expiry)),
+            }
+        }
+        expired
+    }
+}

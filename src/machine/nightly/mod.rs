@@ -1,0 +1,5 @@
+//! This machine's part of the nightly backup: its [`settings`], one [`run`], and the [`report`] to the cluster.
+
+pub mod report;
+pub mod run;
+pub mod settings;
