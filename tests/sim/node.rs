@@ -15,6 +15,7 @@ use keelfs_net::{Identity, NodeId, Rejection, Server};
 use keelfs_node::{expiry, members, snapshots};
 use keelfs_proxy::{ClusterClient, NodeStatus};
 use keelfs_raft::{Replica, ReplicaFailure, Rewriting, Timing, Tuning};
+use keelfs_server::Dispatch;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

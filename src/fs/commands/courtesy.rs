@@ -18,10 +18,7 @@
 
 use crate::state::outages::Courtesy;
 use crate::state::{Entry, State};
-use crate::{
-    Blocked, COURTESY_FORMAT, Cause, ClusterTime, Ino, LockHolder, LogIndex, MountProfile, Outcome, Refusal, Reply,
-    SessionId,
-};
+use crate::{Blocked, Cause, ClusterTime, Ino, LockHolder, LogIndex, MountProfile, Outcome, Refusal, Reply, SessionId};
 use keelfs_base::limits::MOUNT_PROFILE_BYTES_MAX;
 
 impl State {
@@ -45,7 +42,7 @@ impl State {
             // A session with a delegation counts as a mount even if it has not registered, because mounts of earlier
             // releases never register. A client that needs one of its inodes, or tries one of its locks, withdraws the
             // courtesy by recalling the delegation.
-            Some(delegation) => self.format >= COURTESY_FORMAT && !delegation.is_awaited(),
+            Some(delegation) => self.rules().has_courtesy() && !delegation.is_awaited(),
             None => self.outages.courtesies.get(&session) == Some(&Courtesy::Granted),
         }
     }
@@ -120,7 +117,7 @@ impl State {
     pub(crate) fn overdue_lock_holder(&self, ino: Ino, wanted: LockHolder) -> Option<Blocked> {
         let Ok(Some(LockHolder { session: holder, .. })) = self.locks.test(ino, wanted) else { return None };
         let is_other_session = holder != wanted.session;
-        let may_be_recalled = self.format >= COURTESY_FORMAT && is_other_session && self.is_overdue(holder);
+        let may_be_recalled = self.rules().has_courtesy() && is_other_session && self.is_overdue(holder);
         if !may_be_recalled {
             return None;
         }

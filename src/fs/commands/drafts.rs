@@ -17,9 +17,6 @@ use crate::state::inode::Inode;
 use crate::state::{Entry, State};
 use crate::{Ino, NANOS_PER_SECOND, Name, Refusal};
 
-/// From this format on, the rules for drafts apply.
-const DRAFTS_FORMAT: u32 = 16;
-
 impl Name {
     /// How the name of a draft begins.
     pub const DRAFT: &str = ".keelfs-update-";
@@ -32,7 +29,7 @@ impl Name {
 impl State {
     /// Whether `inode`, under the name `name`, is a draft: the name is reserved, and the inode has `replace-if`.
     pub(super) fn is_draft(&self, name: &Name, inode: &Inode) -> bool {
-        self.format >= DRAFTS_FORMAT && inode.replace_if().is_some() && name.is_draft()
+        self.rules().has_drafts() && inode.replace_if().is_some() && name.is_draft()
     }
 
     /// Make a draft *ephemeral* when it is about to get its first name: until its rename, the draft is deleted if the

@@ -20,7 +20,7 @@ use crate::state::delegations::{Delegation, Queue, Share};
 use crate::state::inode::Inode;
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
-use crate::{COURTESY_FORMAT, Cause, DELEGATION_LIFETIME_NS, Grant, Ino, SessionId};
+use crate::{Cause, DELEGATION_LIFETIME_NS, Grant, Ino, SessionId};
 use keelfs_base::limits::{
     DELEGATED_INODES_MAX, DELEGATION_LIFETIMES_NS, DELEGATIONS_MAX, GRANT_INODES_MAX, QUEUE_BYTES_MAX,
     QUEUE_CHANGES_MAX,
@@ -92,7 +92,7 @@ impl State {
     /// again while it waits for the last holder, busy holders could starve the listing.
     fn awaited_listings(&self) -> BTreeSet<Ino> {
         let mut directories = BTreeSet::new();
-        if self.format < COURTESY_FORMAT {
+        if !self.rules().has_courtesy() {
             return directories;
         }
         // A recall names the inode that another client needs, possibly for a listing.

@@ -9,7 +9,7 @@
 //! [`Loss`] for operators. Later the mount reports the number of its lost changes, if necessary in a new session.
 
 use crate::state::{Entry, State};
-use crate::{COURTESY_FORMAT, Ino, Loss, LossCause, Outcome, Refusal, Reply, SessionId};
+use crate::{Ino, Loss, LossCause, Outcome, Refusal, Reply, SessionId};
 use bytes::Bytes;
 use keelfs_base::limits::{LOSS_PATH_BYTES_MAX, LOSS_PATHS_MAX, LOSSES_MAX};
 
@@ -20,7 +20,7 @@ impl State {
         let Some(loss) = self.loss_of(session, cause) else { return };
         self.end_delegation(session);
         // The list of losses came with `COURTESY_FORMAT`. Older formats keep only the time of the latest loss.
-        if self.format < COURTESY_FORMAT {
+        if !self.rules().has_courtesy() {
             self.delegations.abandoned = loss.time;
             return;
         }

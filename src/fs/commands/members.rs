@@ -21,8 +21,8 @@
 //! without a record belongs to a removed node if it is below `next_node`, and otherwise to a node that is not known
 //! yet.
 
-use super::rename::MOVES_FORMAT;
 use crate::state::records::NodeRecord;
+use crate::state::rules::Rules;
 use crate::state::{Entry, State};
 use crate::{Ino, LogIndex, NodeCommand, NodeHolds, NodeStart, Outcome, Refusal, Reply};
 
@@ -127,9 +127,9 @@ impl State {
     /// it applies another entry (see [`State::format`]).
     fn raise_format(&mut self, entry: &Entry, format: u32) -> Outcome {
         // An incremental backup saves everything below a directory that is marked as moved since the previous backup.
-        // Formats before `MOVES_FORMAT` set no such marks, so any directory may have been moved unnoticed. Marking the
+        // Formats before 5 set no such marks, so any directory may have been moved unnoticed. Marking the
         // root makes the next incremental backup save the whole tree.
-        if self.format < MOVES_FORMAT && format >= MOVES_FORMAT {
+        if !self.rules().records_moves() && Rules(format).records_moves() {
             self.update_inode(Ino::ROOT, |root| root.mark_moved(entry.index));
         }
         self.format = self.format.max(format);

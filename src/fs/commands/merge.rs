@@ -27,7 +27,7 @@ use crate::state::inode::InodeKind;
 use crate::state::records::Dentry;
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
-use crate::{EventKind, Ino, Location, Name, Outcome, Refusal, Reply, UNCHANGED_FORMAT};
+use crate::{EventKind, Ino, Location, Name, Outcome, Refusal, Reply};
 
 impl State {
     pub(super) fn merge(&mut self, entry: &Entry, plan: &MergePlan, top_quota: RestoredQuota) -> Outcome {
@@ -240,8 +240,8 @@ impl State {
 
         // Suppose that `/tmp` and `/tmp/a` are folders, and the restored `/tmp/a` is an ordinary directory. Its files
         // are still inside `/tmp`, and may have been saved with deadlines from `/tmp`, so the deadlines stay. Formats
-        // before `UNCHANGED_FORMAT` end them even then.
-        let keeps_deadlines_below = self.format >= UNCHANGED_FORMAT && self.folder_of(directory).is_some();
+        // before 16 end them even then.
+        let keeps_deadlines_below = self.rules().merge_keeps_deadlines() && self.folder_of(directory).is_some();
         let has_stopped_being_folder = before.is_folder(directory) && !self.is_folder(directory);
         if has_stopped_being_folder && !keeps_deadlines_below {
             self.end_folder_deadlines_below(entry, directory);

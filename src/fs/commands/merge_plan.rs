@@ -20,9 +20,6 @@ use crate::{Ino, Location, Name, Refusal};
 use keelfs_base::limits::LINKS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From this format on, files are compared by their *fingerprints*: hashes of their extents that defragmentation does
-/// not change. Earlier formats compare the extents themselves (`have_same_extents`).
-const FINGERPRINTS_FORMAT: u32 = 13;
 /// The most work of one merge, in the units below. All other changes of the cluster wait while a merge is applied.
 const WORK_MAX: usize = 16_000_000;
 /// The work for an entry in either directory of a pair. Comparing an extent or an extended attribute takes 1.
@@ -243,7 +240,7 @@ impl State {
             return Ok(false);
         }
 
-        if self.format >= FINGERPRINTS_FORMAT {
+        if self.rules().compares_fingerprints() {
             // Computing a fingerprint visits each extent. That work is counted first, so that too large a merge fails
             // before the work is done.
             for _ in self.extents_of(file.live).chain(self.extents_of(file.restored)) {
@@ -255,7 +252,7 @@ impl State {
         self.have_same_extents(plan, file)
     }
 
-    /// The comparison of the data in the formats before [`FINGERPRINTS_FORMAT`].
+    /// The comparison of the data before format 13.
     ///
     /// The copy has the extents of the snapshot from which it was made. If the live file was defragmented since, it has
     /// other extents for the same data. So the copy is compared with the live file as it was before that, if some

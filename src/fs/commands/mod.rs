@@ -10,7 +10,7 @@
 //!   tree unchanged.
 //! * Its result never changes within one *format*, the version of the state that rises after all nodes are upgraded.
 //!   Nodes that run different releases apply the same log, and their states must stay equal. A new rule therefore
-//!   applies only from a new format on, as in `if self.format >= DRAFTS_FORMAT`.
+//!   applies only from a new format on, as in `if self.rules().has_drafts()`.
 
 pub mod acl;
 pub mod apply;

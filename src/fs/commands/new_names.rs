@@ -16,9 +16,6 @@ use crate::state::State;
 use crate::state::inode::Inode;
 use crate::{Command, Ino, Refusal, SessionId};
 
-/// From this format on, the rules of this file apply.
-const NEW_NAMES_FORMAT: u32 = 18;
-
 /// An inode that a rename moves from one directory to another, or within one.
 #[derive(Clone, Copy)]
 pub(super) struct Arrival {
@@ -33,7 +30,7 @@ impl State {
     /// Check that a file may get a further name in `parent`.
     pub(super) fn check_further_name(&self, ino: Ino, parent: Ino) -> Result<(), Refusal> {
         let inode = self.inode(ino)?;
-        if self.format < NEW_NAMES_FORMAT || !inode.is_linked() || self.has_name_in(ino, parent) {
+        if !self.rules().checks_new_names() || !inode.is_linked() || self.has_name_in(ino, parent) {
             return Ok(());
         }
         let folder = self.folder_of(parent);
@@ -44,7 +41,7 @@ impl State {
     /// Check that a rename may give an inode its new name. Returns whether the inode must then get the deadline of a
     /// folder, by [`State::inherit_folder_deadline`].
     pub(super) fn check_arrival(&self, arrival: Arrival) -> Result<bool, Refusal> {
-        if self.format < NEW_NAMES_FORMAT {
+        if !self.rules().checks_new_names() {
             return Ok(false);
         }
         let Arrival { ino, from, to, displaced } = arrival;
@@ -82,7 +79,7 @@ impl State {
     /// Whether this session has borrowed a folder, or an inode below one, and the folder may refuse names.
     pub(crate) fn borrows_in_folder(&self, session: SessionId) -> bool {
         let has_share = |folder: &Ino| self.delegations.shares.contains(&(*folder, session));
-        self.format >= NEW_NAMES_FORMAT && self.derived.temporary_folders.iter().any(has_share)
+        self.rules().checks_new_names() && self.derived.temporary_folders.iter().any(has_share)
     }
 
     pub(super) fn has_name_in(&self, ino: Ino, directory: Ino) -> bool {

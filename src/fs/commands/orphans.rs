@@ -24,9 +24,6 @@
 use crate::state::State;
 use crate::{Ino, SessionId};
 
-/// From this format on, the session of a `keelfs lock` holds no orphan except the file that it has locked.
-const LOCK_SESSIONS_FORMAT: u32 = 8;
-
 impl State {
     /// At most `limit` orphans with numbers above `after` that this session holds, in order. The session's client
     /// checks which of them it can release. Borrowed orphans are left out, because they cannot be released yet.
@@ -75,7 +72,7 @@ impl State {
     /// files that are deleted meanwhile.
     fn may_have_open(&self, session: SessionId, ino: Ino) -> bool {
         // Only the sessions of `keelfs lock` choose a lifetime, so they are recognized by that.
-        let is_lock_session = self.format >= LOCK_SESSIONS_FORMAT && self.lifetimes.contains(&session);
+        let is_lock_session = self.rules().lock_sessions_hold_few_orphans() && self.lifetimes.contains(&session);
         if !is_lock_session {
             return true;
         }

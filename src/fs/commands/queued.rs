@@ -23,8 +23,8 @@ use crate::state::delegations::{Queue, Share};
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
 use crate::{
-    CLOCK_AHEAD_NS_MAX, CORRECTED_CLOCK_FORMAT, COURTESY_FORMAT, COURTESY_NS, Cause, Change, Command, Defect, Ino,
-    LossCause, NANOS_PER_SECOND, Outcome, Queued, QueuedStep, Refusal, Reply, Request, SessionId, Timestamp,
+    CLOCK_AHEAD_NS_MAX, COURTESY_NS, Cause, Change, Command, Defect, Ino, LossCause, NANOS_PER_SECOND, Outcome, Queued,
+    QueuedStep, Refusal, Reply, Request, SessionId, Timestamp,
 };
 use itertools::Either;
 use keelfs_base::limits::{QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
@@ -34,7 +34,7 @@ use std::cmp::Ordering;
 /// newer attributes by their ctime, so each change must raise the ctimes of its inodes.
 #[derive(Clone, Copy)]
 enum TimeRule {
-    /// Before [`CORRECTED_CLOCK_FORMAT`]: the time must be after those ctimes. It must not be after `latest`, which
+    /// Before `CORRECTED_CLOCK_FORMAT`: the time must be after those ctimes. It must not be after `latest`, which
     /// keeps it near the leader's clock (`State::latest_wall_time`).
     Ordered { latest: Timestamp },
     /// Since that format, a clock that is set back does not make a change fail. If the time is before a ctime, that
@@ -96,7 +96,7 @@ impl State {
 
         queue.next = number.checked_add(1);
         // The leader's clock at the queue's latest entry. In older formats it does not follow a clock that is set back.
-        queue.clock = if self.format >= CORRECTED_CLOCK_FORMAT { entry.clock } else { queue.clock.max(entry.clock) };
+        queue.clock = if self.rules().follows_corrected_clock() { entry.clock } else { queue.clock.max(entry.clock) };
         match step {
             QueuedStep::Grant(grant) => self.grant(entry, grant, &mut queue),
             QueuedStep::Return => self.end_delegation(entry.session),
@@ -138,7 +138,7 @@ impl State {
         }
         let latest = self.latest_wall_time(queue);
         let time_rule =
-            if self.format < CORRECTED_CLOCK_FORMAT { TimeRule::Ordered { latest } } else { TimeRule::Unordered };
+            if !self.rules().follows_corrected_clock() { TimeRule::Ordered { latest } } else { TimeRule::Unordered };
         // A changed file gets the index of this entry as its version, and no two files may have the same version. So
         // all changes of the entry may give a new version to only one file, which is remembered here.
         let mut versioned_file = None;
@@ -297,7 +297,7 @@ impl State {
         let Some(queue) = self.delegations.queues.get(session) else { return false };
         let is_next_entry = matches!(command, Command::Queued(queued) if Some(queued.number) == queue.next);
         // The next entry may take long on a slow link, so any request counts for a while after the previous entry.
-        let may_be_sending = self.format >= COURTESY_FORMAT && self.clock < queue.clock.after(COURTESY_NS);
+        let may_be_sending = self.rules().has_courtesy() && self.clock < queue.clock.after(COURTESY_NS);
         is_next_entry || may_be_sending
     }
 }

@@ -30,9 +30,6 @@ pub(super) struct FilePosition {
     pub offset: u64,
 }
 
-/// From this format on, the reply to a copy says whether the copy has reached the end of its source.
-const WHOLE_COPY_FORMAT: u32 = 18;
-
 impl State {
     /// Execute `fallocate(2)`.
     pub(crate) fn allocate(
@@ -112,7 +109,7 @@ impl State {
         let rest = self.tree_of(from.ino)?.file(from.ino.live())?.size().saturating_sub(from.offset);
         let reply = self.copy_range(entry, from, to, length, QuotaCheck::Enforce)?;
         let is_whole = length == u64::MAX && reply == Reply::Copied(rest);
-        Ok(if is_whole && self.format >= WHOLE_COPY_FORMAT { Reply::Done } else { reply })
+        Ok(if is_whole && self.rules().reports_whole_copies() { Reply::Done } else { reply })
     }
 
     /// Copy up to `length` bytes by sharing extents. Holes remain holes. Stops at the end of the source and after

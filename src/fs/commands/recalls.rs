@@ -21,7 +21,7 @@ use crate::state::inode::Inode;
 use crate::state::outages::Courtesy;
 use crate::{
     Blocked, Cause, ClusterTime, Command, Ino, LogIndex, NodeCommand, Outcome, Refusal, Reply, SessionId,
-    SnapshotCommand, UNCHANGED_FORMAT,
+    SnapshotCommand,
 };
 use std::collections::BTreeSet;
 
@@ -145,9 +145,7 @@ impl State {
         let Command::Expire { ino, deadline } = command else { return false };
         let is_late = self.cluster.0.saturating_sub(deadline.0) > LATE_EXPIRY_NS;
         let is_in_folder = || self.inodes.get(ino).is_some_and(Inode::expires_inside);
-        // Older formats of the state lack `Cause::Expiry`. The constant is named after another feature of that format.
-        let format_has_expiry_cause = self.format >= UNCHANGED_FORMAT;
-        format_has_expiry_cause && (is_in_folder() || !is_late)
+        self.rules().has_expiry_cause() && (is_in_folder() || !is_late)
     }
 
     /// The expiries that a leader should propose now.

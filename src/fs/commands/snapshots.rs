@@ -21,12 +21,6 @@ use std::collections::BTreeSet;
 
 /// A schedule that has failed tries again after this time at the latest, in nanoseconds.
 const RETRY_NS: u64 = 60_000_000_000;
-/// From this version of the state's format on, a snapshot keeps no orphans, which are inodes without a name.
-const NO_ORPHANS_FORMAT: u32 = 11;
-/// From this format on, the newest snapshot of a schedule is not deleted early, and early deletions are recorded.
-const SPARED_FORMAT: u32 = 17;
-/// From this format on, a full list refuses a snapshot whatever its verdict, which may be older than the last snapshot.
-const KEPT_FORMAT: u32 = 18;
 /// The refusal if the list of snapshots is full, or if the inodes of another snapshot could not be numbered.
 const TOO_MANY: Refusal = Refusal::NoSnapshot(Shortage::Count);
 
@@ -128,7 +122,7 @@ impl State {
             Verdict::Lacks(shortage) => return Err(Refusal::NoSnapshot(shortage)),
         }
         if snapshots.all().len() >= SNAPSHOTS_MAX {
-            if self.format >= KEPT_FORMAT {
+            if self.rules().keeps_snapshots() {
                 return Err(TOO_MANY);
             }
             let oldest = snapshots.records().find(|record| record.is_expendable(&spared)).ok_or(TOO_MANY)?.index;
@@ -140,7 +134,11 @@ impl State {
     /// The log indexes of the snapshots that an early deletion *spares*: the newest one of each schedule. `running` is
     /// a schedule that is about to take a newer snapshot, so none of its present snapshots is spared.
     fn spared_snapshots(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
-        if self.format >= SPARED_FORMAT { self.snapshots.newest_of_schedules(running) } else { BTreeSet::new() }
+        if self.rules().spares_newest_snapshots() {
+            self.snapshots.newest_of_schedules(running)
+        } else {
+            BTreeSet::new()
+        }
     }
 
     /// Delete the scheduled snapshots up to the index `through`, except those in `spared`, and record the reason.
@@ -154,7 +152,7 @@ impl State {
     ) {
         let count_before = snapshots.all().len();
         snapshots.remove_expendable(through, spared);
-        if self.format >= SPARED_FORMAT && snapshots.all().len() < count_before {
+        if self.rules().spares_newest_snapshots() && snapshots.all().len() < count_before {
             snapshots.early_deletion = Some(EarlyDeletion { time: entry.clock, shortage });
         }
     }
@@ -164,7 +162,7 @@ impl State {
     /// leads to it.
     fn tree_for_snapshot(&self) -> State {
         let mut tree = self.clone();
-        if self.format >= NO_ORPHANS_FORMAT {
+        if self.rules().snapshots_omit_orphans() {
             for (ino, _) in self.orphans.iter() {
                 tree.delete_inode(*ino);
             }

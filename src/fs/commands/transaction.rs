@@ -37,8 +37,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Stands for the version of a free name, or of an inode that does not exist. No file has this version.
 const NO_VERSION: LogIndex = LogIndex(0);
-/// From this format on, a file keeps its expiry when a transaction writes it.
-const KEPT_EXPIRY_FORMAT: u32 = 18;
 
 impl State {
     /// Create a piece with the body of this entry as its content.
@@ -173,7 +171,7 @@ impl State {
             name: &at.name,
             expected: Expected::Anything,
             // In both cases, a new file keeps the deadline that it inherits from its directory.
-            expiry: if self.format >= KEPT_EXPIRY_FORMAT { ExpiryChange::Keep } else { ExpiryChange::Clear },
+            expiry: if self.rules().transactions_keep_expiry() { ExpiryChange::Keep } else { ExpiryChange::Clear },
             mode,
         };
         let ino = self.file_to_put(entry, target, length)?;

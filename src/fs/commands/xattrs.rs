@@ -14,9 +14,6 @@ use keelfs_base::limits::{XATTR_LIST_BYTES_MAX, XATTR_NAME_BYTES_MAX, XATTR_VALU
 /// The attribute that holds the file capabilities of a program.
 pub const CAPABILITIES: &[u8] = b"security.capability";
 
-/// From this format on, the names of an inode's attributes must fit into one result of `listxattr(2)`.
-const LIST_LIMIT_FORMAT: u32 = 3;
-
 impl State {
     pub(super) fn set_xattr(
         &mut self,
@@ -62,7 +59,7 @@ impl State {
             return Err(Refusal::XattrsFull);
         }
         let adds_name = value.is_some() && !self.xattrs.contains(&(ino, Bytes::copy_from_slice(name)));
-        let must_check_list = adds_name && self.format >= LIST_LIMIT_FORMAT;
+        let must_check_list = adds_name && self.rules().limits_xattr_list();
         if must_check_list && !self.list_fits(ino, name, total_after) {
             return Err(Refusal::XattrsFull);
         }

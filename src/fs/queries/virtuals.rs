@@ -10,7 +10,6 @@
 //! *folder for temporary files* gives a deadline to each file that is created below it or moved there. Remaining times
 //! are measured from the last applied entry, because this module has no clock.
 
-use crate::commands::rename::MOVES_FORMAT;
 use crate::state::State;
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::inode::{Inode, InodeKind};
@@ -67,8 +66,8 @@ impl State {
         let xattrs = stored.chain(settable.map(|(name, value)| (Bytes::from(name), Bytes::from(value)))).collect();
 
         // An incremental backup must save everything below a directory that was moved. A state from before
-        // `MOVES_FORMAT` does not record moves, so each of its inodes counts as moved by the last entry.
-        let moved = if self.format < MOVES_FORMAT { self.applied } else { inode.moved() };
+        // 5 does not record moves, so each of its inodes counts as moved by the last entry.
+        let moved = if !self.rules().records_moves() { self.applied } else { inode.moved() };
         Ok(Details { xattrs, moved })
     }
 

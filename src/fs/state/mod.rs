@@ -33,6 +33,7 @@ pub mod older;
 pub mod outages;
 pub mod packed_map;
 pub mod records;
+pub mod rules;
 mod sessions;
 pub mod snapshots;
 mod state_hash;
@@ -252,6 +253,10 @@ impl State {
     /// entries.
     pub fn format(&self) -> u32 {
         self.format
+    }
+
+    pub(crate) fn rules(&self) -> rules::Rules {
+        rules::Rules(self.format)
     }
 
     /// Whether no file was ever created, and no client is connected.

@@ -373,7 +373,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
     #[test]
     fn arbitrary_logs_keep_all_invariants_and_replicas_equal(entries in proptest::collection::vec(entry(), 1..150)) {
-        let (mut one, mut kept) = (if entries.len() % 2 == 0 { TestFs::new() } else { TestFs::with_newest_format() }, None);
+        let (mut one, mut kept) = (if entries.len() % 2 == 0 { TestFs::with_oldest_format() } else { TestFs::new() }, None);
         one.open_session();
         one.open_session();
         let mut other = one.clone();
@@ -407,7 +407,7 @@ proptest! {
     fn an_answer_changes_only_if_an_entry_touches_what_it_depends_on(
         entries in proptest::collection::vec(entry(), 1..100)
     ) {
-        let (mut fs, mut queries) = (TestFs::with_newest_format(), queries());
+        let (mut fs, mut queries) = (TestFs::new(), queries());
         queries.extend((1..5).flat_map(|number| queries_about(Ino(number).in_snapshot(0))));
         fs.open_session();
         for entry in entries {
@@ -440,7 +440,7 @@ proptest! {
 
 #[test]
 fn an_incomplete_export_is_refused() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     fs.snapshot("s").unwrap();
     fs.file("f");
     let items: Vec<_> = fs.state.export().collect();
@@ -460,7 +460,7 @@ fn an_incomplete_export_is_refused() {
 
 #[test]
 fn exported_items_of_a_large_state_are_bounded() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     let file = fs.file("f");
     let mut apply = |command: Command| {
         fs.sequence += 1;

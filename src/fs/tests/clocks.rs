@@ -7,7 +7,7 @@ const HOUR_SECONDS: i64 = 3600;
 /// Holds [N7].
 #[test]
 fn times_follow_a_corrected_clock_as_soon_as_the_cluster_is_upgraded() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     fs.propose(Command::Node(NodeCommand::Raise { format: CORRECTED_CLOCK_FORMAT - 1 })).unwrap();
     fs.clock_error = HOUR_SECONDS;
     let file = fs.file("f");
@@ -26,7 +26,7 @@ fn times_follow_a_corrected_clock_as_soon_as_the_cluster_is_upgraded() {
 /// Holds [N7].
 #[test]
 fn leaders_whose_clocks_differ_by_seconds_keep_the_order_of_times() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let file = fs.file("f");
     let times = [5, -5, 0, 5, -5].map(|error| {
         fs.clock_error = error;
@@ -37,7 +37,7 @@ fn leaders_whose_clocks_differ_by_seconds_keep_the_order_of_times() {
 
 #[test]
 fn the_ctime_of_a_restored_directory_does_not_fall() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let directory = fs.directory("d");
     fs.clock_error = HOUR_SECONDS;
     let inner = fs.make_in(directory, "new", NewNode::Directory);

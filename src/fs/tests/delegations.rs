@@ -100,7 +100,7 @@ proptest! {
     fn the_shadow_predicts_the_cluster_and_nobody_else_gets_a_stale_answer(
         steps in proptest::collection::vec((entry(), 0..5_u8), 150)
     ) {
-        let mut fs = TestFs::with_newest_format();
+        let mut fs = TestFs::new();
         for directory in [fs.directory("a"), fs.directory("b")] {
             for (at, node) in [("a", NewNode::File), ("b", NewNode::File), ("c", NewNode::Directory)] {
                 fs.make_in(directory, at, node);
@@ -142,7 +142,7 @@ proptest! {
 
 /// A borrower of the file `d/f`.
 fn holding() -> (TestFs, Borrower, Ino, Ino) {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let directory = fs.directory("d");
     let (ino, mut borrower) = (fs.make_in(directory, "f", NewNode::File), Borrower::new(&mut fs));
     fs.run(Command::SetQuota { ino: directory, quota: Quota { bytes: Some(34 << 20), files: None } }).unwrap();
@@ -187,7 +187,7 @@ fn a_scoped_certificate_borrows_only_what_lies_wholly_below_its_root() {
 
 #[test]
 fn only_what_a_folder_may_refuse_is_not_queued() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let [folder, outside] = ["tmp", "outside"].map(|at| fs.directory(at));
     let below = fs.make_in(folder, "below", NewNode::Directory);
     let [ino, single] = ["linked", "single"].map(|at| fs.make_in(outside, at, NewNode::File));
@@ -249,7 +249,7 @@ fn busy_borrowers_cannot_take_turns_to_keep_others_waiting() {
 /// Holds [E3], [L6].
 #[test]
 fn an_expiry_recalls_once_and_is_no_rival_until_a_secret_is_late() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let folder = fs.directory("tmp");
     fs.run(Command::SetUnchangedTtl { ino: folder, ttl_ns: SECOND }).unwrap();
     let [busy, _, secret] = ["busy", "idle", "secret"].map(|at| fs.make_in(folder, at, NewNode::File));
@@ -285,7 +285,7 @@ fn a_borrower_that_ignores_a_recall_loses_its_session() {
 
 /// Borrowers with full keys of the files `d/a` and `d/b`, and that directory.
 fn two_borrowers() -> (TestFs, [(Borrower, Ino); 2], Ino) {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let directory = fs.directory("d");
     let mut borrowers = ["a", "b"].map(|at| (Borrower::new(&mut fs), fs.make_in(directory, at, NewNode::File)));
     for (borrower, ino) in &mut borrowers {

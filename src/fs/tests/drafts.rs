@@ -19,7 +19,7 @@ fn rename_draft(fs: &mut TestFs) -> Result<(), Refusal> {
 #[test]
 fn a_draft_ends_with_its_session_unless_it_is_renamed() {
     for (format, renames, names) in [(FORMAT, false, 1), (FORMAT, true, 1), (15, false, 2)] {
-        let mut fs = TestFs::new();
+        let mut fs = TestFs::with_oldest_format();
         fs.propose(Command::Node(NodeCommand::Raise { format })).unwrap();
         let old = fs.file("f");
         let draft = link_draft(&mut fs, old);
@@ -35,7 +35,7 @@ fn a_draft_ends_with_its_session_unless_it_is_renamed() {
 /// Holds [A11], [E1].
 #[test]
 fn a_draft_neither_undoes_a_change_of_attributes_nor_expires_early() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let old = fs.file("f");
     fs.run(Command::SetExpiry { ino: old, expiry: ExpiryChange::After { ns: 9 * SECOND + SECOND / 2 } }).unwrap();
     let deadline = fs.state.next_expiry();

@@ -136,7 +136,7 @@ fn an_open_file_outlives_its_name() {
 
 #[test]
 fn a_file_without_a_name_is_held_only_by_its_creator() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     let make = Command::MakeNameless { parent: Ino::ROOT, mode: 0o640, umask: 0o022 };
     assert_eq!(fs.run(make.clone()), Err(Refusal::Unsupported), "not supported by older nodes");
     fs.propose(Command::Node(NodeCommand::Raise { format: 3 })).unwrap();

@@ -70,7 +70,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
     #[test]
     fn a_copy_that_follows_the_events_equals_the_tree(entries in proptest::collection::vec(anything::entry(), 1..150)) {
-        let mut fs = TestFs::with_newest_format();
+        let mut fs = TestFs::new();
         let mut copies = [&b""[..], b"/a", b"/a/b"].map(|top| (top, read(&fs, top)));
         for entry in entries {
             fs.now = fs.now.saturating_add(entry.advance_ns / 2);
@@ -101,7 +101,7 @@ fn words(fs: &mut TestFs) -> Vec<String> {
 
 #[test]
 fn a_change_has_events_at_all_names_and_a_repeated_request_has_none() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let (directory, ino) = (fs.directory("d"), fs.file("f"));
     fs.run(Command::Link { ino, parent: directory, name: name("g") }).unwrap();
     let (append, length) = fs.next_request(Command::Append { ino, length: 1 });
@@ -117,7 +117,7 @@ fn a_change_has_events_at_all_names_and_a_repeated_request_has_none() {
 
 #[test]
 fn a_rescan_stands_for_too_many_names_and_too_long_paths() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let ino = fs.file("f");
     for at in 0..EVENT_NAMES_MAX {
         fs.write(ino, 0, 1);

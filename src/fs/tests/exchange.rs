@@ -5,7 +5,7 @@ use keelfs_base::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES, NAME_BYTES_
 
 /// A state in which the command is known.
 fn current() -> TestFs {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     fs.propose(Command::Node(NodeCommand::Raise { format: FORMAT })).unwrap();
     fs
 }
@@ -85,7 +85,7 @@ fn an_exchange_does_not_exceed_the_quota_of_the_inner_directory() {
 /// What is below a moved directory has not changed itself, and an increment must contain it nevertheless.
 #[test]
 fn a_directory_knows_when_it_was_moved() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     let (a, b) = (fs.directory("a"), fs.directory("b"));
     fs.rename((Ino::ROOT, "a"), (Ino::ROOT, "c"), REPLACE).unwrap();
     assert_eq!((moved(&fs, a).0, moved(&fs, b).0), (fs.index, fs.index), "older nodes do not record it");

@@ -315,7 +315,7 @@ fn requests_in_old_logs_can_be_read() {
 
 /// A state with at least one item in each map.
 fn sample() -> State {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     let directory = fs.directory("d");
     let acl = Some(acl::list("u::7 u:5:6 g::5 m::7 o::4"));
     fs.run(Command::SetAcl { ino: directory, kind: AclKind::Default, acl, keep_setgid: true }).unwrap();

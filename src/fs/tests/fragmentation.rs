@@ -21,7 +21,7 @@ struct Leader {
 
 impl Leader {
     fn new() -> Leader {
-        let mut fs = TestFs::with_newest_format();
+        let mut fs = TestFs::new();
         let ino = fs.file("file");
         let (lengths, tracker, rewritten) = Default::default();
         Leader {

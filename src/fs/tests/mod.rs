@@ -56,7 +56,7 @@ struct TestFs {
 }
 
 impl TestFs {
-    fn new() -> TestFs {
+    fn with_oldest_format() -> TestFs {
         let mut fs = TestFs {
             state: State::new(),
             index: 0,
@@ -70,8 +70,8 @@ impl TestFs {
         fs
     }
 
-    fn with_newest_format() -> TestFs {
-        let mut fs = TestFs::new();
+    fn new() -> TestFs {
+        let mut fs = TestFs::with_oldest_format();
         fs.propose(Command::Node(NodeCommand::Raise { format: FORMAT })).unwrap();
         fs
     }

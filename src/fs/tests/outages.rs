@@ -20,7 +20,7 @@ pub(super) fn report(fenced: usize, restarted: usize) -> Command {
 
 impl TestFs {
     fn with_outages() -> TestFs {
-        let mut fs = TestFs::new();
+        let mut fs = TestFs::with_oldest_format();
         fs.propose(Command::Node(NodeCommand::Raise { format: OUTAGES_FORMAT })).unwrap();
         fs
     }

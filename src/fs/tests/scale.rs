@@ -49,7 +49,7 @@ struct Deep {
 
 impl Deep {
     fn new() -> Deep {
-        let mut fs = TestFs::new();
+        let mut fs = TestFs::with_oldest_format();
         fs.propose(Command::Node(NodeCommand::Raise { format: FORMAT })).unwrap();
         let bottom = fs.directory("d");
         let directories: Vec<_> = (0..NAMES).map(|at| fs.add(bottom, &at.to_string(), NewNode::Directory)).collect();

@@ -76,7 +76,7 @@ proptest! {
     /// Holds [S1].
     #[test]
     fn a_snapshot_equals_a_full_copy_also_after_restarts(entries in proptest::collection::vec(entry(), 50..200)) {
-        let (mut fs, mut copies) = (TestFs::with_newest_format(), BTreeMap::new());
+        let (mut fs, mut copies) = (TestFs::new(), BTreeMap::new());
         for (at, mut entry) in entries.into_iter().enumerate() {
             (entry.request.session, entry.advance_ns) = (fs.session, entry.advance_ns % SECOND);
             drop(apply(&mut fs, &entry));
@@ -110,7 +110,7 @@ proptest! {
 
 #[test]
 fn a_schedule_keeps_its_newest_snapshots_and_skips_an_unchanged_tree() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     fs.schedule(2);
     fs.snapshot("manual").unwrap();
     for text in ["1", "2", "3"] {
@@ -126,7 +126,7 @@ fn a_schedule_keeps_its_newest_snapshots_and_skips_an_unchanged_tree() {
 /// Holds [S4].
 #[test]
 fn at_a_limit_a_snapshot_is_refused_and_none_is_deleted() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let file = fs.file("f");
     fs.schedule(9);
     for text in ["1", "2", "3"] {
@@ -174,7 +174,7 @@ fn with_two_schedules(mut fs: TestFs) -> TestFs {
 #[test]
 fn in_format_17_an_early_deletion_spares_the_newest_snapshot_of_each_schedule() {
     let in_format_17 = || {
-        let mut fs = TestFs::new();
+        let mut fs = TestFs::with_oldest_format();
         fs.propose(Command::Node(NodeCommand::Raise { format: 17 })).unwrap();
         with_two_schedules(fs)
     };
@@ -203,7 +203,7 @@ fn in_format_17_an_early_deletion_spares_the_newest_snapshot_of_each_schedule() 
 /// Nodes replay the entries of earlier releases.
 #[test]
 fn before_format_17_all_older_scheduled_snapshots_are_given_up() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     fs.propose(Command::Node(NodeCommand::Raise { format: 16 })).unwrap();
     let mut fs = with_two_schedules(fs);
     fs.manage(SnapshotCommand::GiveUp { through: LogIndex(fs.index) }).unwrap();
@@ -213,7 +213,7 @@ fn before_format_17_all_older_scheduled_snapshots_are_given_up() {
 /// Holds [S3].
 #[test]
 fn a_scoped_certificate_reads_only_what_its_own_directory_had() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let (tenant, outside) = (fs.directory("t"), fs.directory("outside"));
     let [own, secret] = [tenant, outside].map(|parent| fs.make_in(parent, "f", NewNode::File));
     let number = fs.snapshot("s").unwrap();
@@ -234,7 +234,7 @@ fn a_scoped_certificate_reads_only_what_its_own_directory_had() {
 
 #[test]
 fn differences_continue_within_the_names_of_one_file() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let (old, ino) = (Ino::ROOT.in_snapshot(fs.snapshot("s").unwrap()), fs.file("f"));
     for number in 1..20_000 {
         fs.run_unchecked(Command::Link { ino, parent: Ino::ROOT, name: name(&number.to_string()) }).unwrap();
@@ -277,7 +277,7 @@ fn a_snapshot_takes_less_memory_than_it_is_charged() {
     let (parent, expected, expiry) = (Ino::ROOT, Expected::Anything, ExpiryChange::Keep);
     let put = |text: String| Command::Put { parent, name: name(&text), expected, expiry, mode: 0, length: 1 };
     let unlink = |text: String| Command::Unlink { parent, name: name(&text), expected: None };
-    let mut full = TestFs::with_newest_format();
+    let mut full = TestFs::new();
     (0..FILES).for_each(|number| _ = full.run_unchecked(put(number.to_string())).unwrap());
     let scattered = |count| (0..count).map(|number| number * 7919 % FILES);
     let to = Ino(full.state.next_ino);
@@ -305,7 +305,7 @@ fn a_snapshot_takes_less_memory_than_it_is_charged() {
 
 #[test]
 fn a_snapshot_keeps_no_data_of_a_file_that_was_deleted_before() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let file = fs.file("big");
     let body = fs.write(file, 0, 9).version;
     fs.unlink("big").unwrap();

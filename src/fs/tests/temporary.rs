@@ -6,7 +6,7 @@ const WHOLE: LockRange = LockRange { start: 0, end: u64::MAX };
 
 /// A state with the folder `/tmp`, whose files live for five seconds.
 fn with_folder() -> (TestFs, Ino) {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let folder = fs.directory("tmp");
     fs.run(Command::SetInsideTtl { ino: folder, ttl_ns: 5 * SECOND }).unwrap();
     (fs, folder)
@@ -43,7 +43,7 @@ fn a_locked_file_waits_for_its_unlock_and_cannot_be_locked_once_it_has_expired()
 
 #[test]
 fn each_form_needs_its_format() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     fs.propose(Command::Node(NodeCommand::Raise { format: 14 })).unwrap();
     let ino = fs.directory("tmp");
     let expiry = ExpiryChange::InsideAt { unix_seconds: 1 };
@@ -57,7 +57,7 @@ fn each_form_needs_its_format() {
 #[test]
 fn old_entries_replay_without_the_rules_for_new_names() {
     for (format, has_rules) in [(17, false), (18, true)] {
-        let mut fs = TestFs::new();
+        let mut fs = TestFs::with_oldest_format();
         fs.propose(Command::Node(NodeCommand::Raise { format })).unwrap();
         let [folder, full] = ["tmp", "full"].map(|at| fs.directory(at));
         let [moved, linked, own] = ["moved", "linked", "own"].map(|at| fs.file(at));

@@ -31,7 +31,7 @@ impl TestFs {
 
 #[test]
 fn a_file_gets_the_content_of_another_one_or_nothing_changes() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let (target, source) = (fs.file("a"), fs.file("new"));
     fs.write(target, 500, 100);
     fs.write(source, 100, 7);
@@ -52,7 +52,7 @@ fn a_file_gets_the_content_of_another_one_or_nothing_changes() {
 /// Holds [V3].
 #[test]
 fn the_session_of_a_lock_keeps_only_its_own_file() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let (ino, other) = (fs.file("locked"), fs.file("other"));
     let (owner, range) = (LockOwner::Flock(0), LockRange { start: 0, end: u64::MAX });
     fs.run(Command::SetLifetime { ns: 3600 * SECOND }).unwrap();
@@ -63,7 +63,7 @@ fn the_session_of_a_lock_keeps_only_its_own_file() {
 
 #[test]
 fn contents_are_joined_from_their_pieces_in_the_same_inode() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let ino = fs.file("a");
     fs.write(ino, 100, 100);
     let pieces = [3, 4, 5].map(|length| fs.stage(length));
@@ -85,7 +85,7 @@ fn contents_are_joined_from_their_pieces_in_the_same_inode() {
 
 #[test]
 fn the_version_at_a_name_never_falls() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let (a, b, old) = (fs.file("a"), fs.file("b"), fs.stage(0));
     fs.write(a, 0, 1);
     let newest = fs.write(b, 0, 1).version;
@@ -105,7 +105,7 @@ fn the_version_at_a_name_never_falls() {
 
 #[test]
 fn a_token_holds_only_while_its_exclusive_lock_does() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let (ino, owner, range) = (fs.file("lock"), LockOwner::Flock(1), LockRange { start: 0, end: u64::MAX });
     let lock = |mode| Command::Lock { ino, owner, range, mode, pid: 1, wait: false };
     let Ok(Reply::Locked { generation: token }) = fs.run(lock(LockMode::Exclusive)) else { panic!("no lock") };
@@ -119,7 +119,7 @@ fn a_token_holds_only_while_its_exclusive_lock_does() {
 
 #[test]
 fn no_other_file_can_be_a_piece() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let (foreign, own) = (fs.stage(1), fs.open_session());
     fs.session = own;
     let (named, deleted, piece) = (fs.file("named"), fs.stage(1), fs.stage(1));
@@ -132,7 +132,7 @@ fn no_other_file_can_be_a_piece() {
 
 #[test]
 fn a_quota_judges_all_steps_together() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     fs.run(Command::SetQuota { ino: Ino::ROOT, quota: Quota { bytes: Some(10), files: None } }).unwrap();
     let steps = [write("a", &[fs.stage(6)]), write("b", &[fs.stage(6)])];
     assert_eq!(fs.transact(&[], &steps, &[]), Ok(Reply::Aborted { position: 1, why: Refusal::QuotaExceeded }));
@@ -141,7 +141,7 @@ fn a_quota_judges_all_steps_together() {
 
 #[test]
 fn a_published_file_ends_with_its_session_after_the_chosen_lifetime() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let ino = fs.file("other");
     fs.run(Command::Link { ino, parent: Ino::ROOT, name: name("leader") }).unwrap();
     fs.run(Command::SetDefaultTtl { ino: Ino::ROOT, ttl_ns: Some(SECOND) }).unwrap();
@@ -159,7 +159,7 @@ fn a_published_file_ends_with_its_session_after_the_chosen_lifetime() {
 /// Holds [A6].
 #[test]
 fn a_staged_content_replaces_a_file_only_at_the_expected_version() {
-    let mut fs = TestFs::with_newest_format();
+    let mut fs = TestFs::new();
     let ino = fs.file("file");
     let stale = fs.stat(ino).version;
     let current = fs.write(ino, 0, 2).version;

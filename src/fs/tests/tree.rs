@@ -187,7 +187,7 @@ fn attributes_are_kept_within_their_bounds() {
 /// In format 2, the list of names can exceed the limit of the kernel. Attributes stored then remain.
 #[test]
 fn an_attribute_whose_name_would_make_the_list_too_long_is_refused() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     let file = fs.file("f");
     let set = |fs: &mut TestFs, number: usize, value: &'static str| {
         let name = Bytes::from(format!("user.{number:0>250}"));

@@ -18,7 +18,6 @@
 mod dispatch;
 
 use crate::state::events::Events;
-use crate::state::locks::TOKENS_FORMAT;
 use crate::state::{Entry, State};
 use crate::{Command, LockHolder, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
 use keelfs_base::limits::{BODY_BYTES_MAX, SESSION_OUTSTANDING_MAX};
@@ -73,7 +72,7 @@ impl State {
         self.clock = Timestamp { seconds: stamp.wall.seconds, nanos };
         self.wall = self.next_wall(self.clock);
         // A lock that is granted from now on gets at least the index of this entry as its fencing token.
-        if self.format >= TOKENS_FORMAT {
+        if self.rules().has_global_tokens() {
             self.locks.raise_tokens(stamp.index);
         }
     }

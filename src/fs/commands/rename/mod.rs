@@ -11,7 +11,6 @@ mod checks;
 mod moves;
 mod request;
 
-pub(crate) use moves::MOVES_FORMAT;
 pub(crate) use request::SeenInodes;
 
 use super::new_names::Arrival;

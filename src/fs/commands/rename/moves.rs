@@ -7,12 +7,10 @@
 use super::request::Move;
 use crate::commands::names::RequestedMode;
 use crate::state::inode::{Inode, InodeKind};
+use crate::state::rules::Rules;
 use crate::state::{Entry, State};
 use crate::{EventKind, Ino};
 
-/// From this format on, a directory records when it was moved ([`Inode::moved`]), so that an incremental backup can
-/// save everything below it.
-pub(crate) const MOVES_FORMAT: u32 = 5;
 /// A *whiteout*, which a rename can leave at the old name: a device with mode 0 that overlayfs reads as a deleted name.
 const WHITEOUT: InodeKind = InodeKind::CharDevice { rdev: 0 };
 
@@ -129,5 +127,5 @@ fn clear_precondition(inode: &mut Inode, entry: &Entry) {
 }
 
 fn records_moves(inode: &Inode, entry: &Entry) -> bool {
-    entry.format >= MOVES_FORMAT && inode.is_directory()
+    Rules(entry.format).records_moves() && inode.is_directory()
 }

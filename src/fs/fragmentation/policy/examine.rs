@@ -58,7 +58,7 @@ impl RewritePolicy<'_> {
     /// rewritten until the restore has ended.
     ///
     /// A restore leaves a live file in place if the copy has the same data. In the formats before
-    /// `FINGERPRINTS_FORMAT`, it finds that out by comparing their extents, so a rewritten copy would look changed.
+    /// format 13, it finds that out by comparing their extents, so a rewritten copy would look changed.
     pub(crate) fn is_being_restored(&self, ino: Ino) -> bool {
         // The name of the file, and the names of all directories above it.
         let mut names = self.state.derived.upwards(ino).filter_map(|at| self.state.links_of(at).next());

@@ -36,4 +36,4 @@ mod queries;
 mod table;
 
 pub use inode::InodeLocks;
-pub use table::{Locks, TOKENS_FORMAT};
+pub use table::Locks;

@@ -15,13 +15,6 @@ use imbl::{OrdMap, OrdSet};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The first format of the state in which all inodes share one counter of fencing tokens. That counter never falls
-/// behind the log index.
-///
-/// In earlier formats, a token is the number of exclusive grants on its inode. Each of these grants needed a log entry,
-/// so no such token exceeds the log index, and tokens still rise across the upgrade.
-pub const TOKENS_FORMAT: u32 = 6;
-
 /// All locks of the file system. Cloning copies a few references.
 ///
 /// The invariants L1 to L6 are those of [`InodeLocks`]. In addition:
@@ -39,7 +32,7 @@ pub struct Locks {
     /// together with its session.
     pub(super) waits: OrdSet<(Claimant, Ino)>,
     hash: u128,
-    /// The lowest fencing token that the next exclusive grant, on any inode, may get. 0 before [`TOKENS_FORMAT`].
+    /// The lowest fencing token that the next exclusive grant, on any inode, may get. 0 before format 6.
     pub(super) next_token: u64,
 }
 
@@ -48,7 +41,7 @@ impl Locks {
         self.next_token
     }
 
-    /// Let later exclusive grants get at least this index as their token. From [`TOKENS_FORMAT`] on, the state calls
+    /// Let later exclusive grants get at least this index as their token. From format 6 on, the state calls
     /// this before the command of each entry, so a token is usually the index of the entry that grants the lock.
     pub fn raise_tokens(&mut self, index: LogIndex) {
         self.next_token = self.next_token.max(index.0);
@@ -66,7 +59,7 @@ impl Locks {
         let result = edit(&mut after);
 
         after.grant_waiters(self.next_token);
-        // The next token, on any inode, must be above those that this change has granted. But before `TOKENS_FORMAT`,
+        // The next token, on any inode, must be above those that this change has granted. But before format 6,
         // each inode counts its own grants, and `next_token` must stay 0.
         let has_shared_token_sequence = self.next_token > 0;
         if has_shared_token_sequence {
