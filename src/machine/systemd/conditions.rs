@@ -5,28 +5,25 @@
 //! each error for a missing file, so the service would start, and overwrite the file when the majority returns. So the
 //! service is ordered after `keelfs-await@.service`, whose process waits like any other.
 
+use super::local_files::{entries, follow, read};
 use super::quadlets;
-use crate::host::mount_table::MountTable;
-use std::fs;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 const DIRECTORIES: [&str; 4] =
     ["/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system"];
-/// How the types of the file systems begin whose calls may wait for a process or for the network.
-const BLOCKING_TYPES: [&str; 8] = ["autofs", "fuse", "nfs", "cifs", "smb", "ceph", "9p", "afs"];
-/// As in the kernel.
-const LINKS_MAX: u32 = 40;
+/// What systemd replaces in the units of the system.
+const SPECIFIERS: [(&str, &str); 6] =
+    [("%E", "/etc"), ("%S", "/var/lib"), ("%C", "/var/cache"), ("%L", "/var/log"), ("%t", "/run"), ("%h", "/root")];
 
 /// The services that test a path in one of these mounts, each with that mount's point.
 pub fn services_testing(points: &[PathBuf]) -> Vec<(String, &PathBuf)> {
-    let links = LocalLinks::new();
     let files = DIRECTORIES.iter().flat_map(|directory| files_of_services(Path::new(directory)));
-    let texts = files.filter_map(|(service, file)| Some((service, read_unless_in(points, &file)?)));
+    let texts = files.filter_map(|(service, file)| Some((service, read(&file)?)));
     let mut found = Vec::new();
     for (service, text) in texts.chain(quadlets::texts_of_services()) {
-        let paths: Vec<PathBuf> = text.lines().filter_map(tested_path).map(|path| links.follow(path)).collect();
+        let paths: Vec<PathBuf> = text.lines().filter_map(tested_path).map(|path| follow(&path)).collect();
         let tested = points.iter().filter(|point| {
-            let point = links.follow(point);
+            let point = follow(point);
             paths.iter().any(|path| path.starts_with(&point))
         });
         found.extend(tested.map(|point| (service.clone(), point)));
@@ -35,49 +32,13 @@ pub fn services_testing(points: &[PathBuf]) -> Vec<(String, &PathBuf)> {
 }
 
 /// The path that this line of a unit tests.
-fn tested_path(line: &str) -> Option<&Path> {
+fn tested_path(line: &str) -> Option<PathBuf> {
     let (key, value) = line.trim().split_once('=')?;
     let is_test = key.starts_with("Condition") || key.starts_with("Assert");
-    let path = Path::new(value.trim_start_matches(['|', '!', ' ', '\t']));
+    let value = value.trim_start_matches(['|', '!', ' ', '\t']);
+    let expand = |value: String, (specifier, directory)| value.replace::<&str>(specifier, directory);
+    let path = PathBuf::from(SPECIFIERS.into_iter().fold(value.to_owned(), expand));
     (is_test && path.is_absolute()).then_some(path)
-}
-
-/// Follows symbolic links without entering a file system that can block. A generator that touched an automount point
-/// would wait for systemd, which waits for the generator.
-struct LocalLinks {
-    avoided: Vec<PathBuf>,
-}
-
-impl LocalLinks {
-    fn new() -> LocalLinks {
-        let MountTable(mut mounts) = MountTable::own();
-        mounts.retain(|mount| BLOCKING_TYPES.iter().any(|blocking| mount.fs_type.starts_with(blocking)));
-        // systemd itself needs the root.
-        mounts.retain(|mount| mount.path != Path::new("/"));
-        LocalLinks { avoided: mounts.into_iter().map(|mount| mount.path).collect() }
-    }
-
-    fn follow(&self, path: &Path) -> PathBuf {
-        let mut links_left = LINKS_MAX;
-        self.follow_from(PathBuf::new(), path, &mut links_left)
-    }
-
-    fn follow_from(&self, mut reached: PathBuf, path: &Path, links_left: &mut u32) -> PathBuf {
-        for component in path.components() {
-            if component == Component::ParentDir {
-                reached.pop();
-                continue;
-            }
-            reached.push(component);
-            let may_follow = *links_left > 0 && !self.avoided.iter().any(|point| reached.starts_with(point));
-            if may_follow && let Ok(target) = fs::read_link(&reached) {
-                *links_left -= 1;
-                reached.pop();
-                reached = self.follow_from(reached, &target, links_left);
-            }
-        }
-        reached
-    }
 }
 
 /// The unit files and drop-ins of the services in this directory, each with the name of its service.
@@ -92,16 +53,4 @@ fn files_of_services(directory: &Path) -> Vec<(String, PathBuf)> {
         }
     }
     files
-}
-
-fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
-    fs::read_dir(directory).into_iter().flatten().flatten()
-}
-
-/// A generator must not wait for a mount, to which `systemctl link` may have linked a unit file.
-fn read_unless_in(points: &[PathBuf], file: &Path) -> Option<String> {
-    if fs::read_link(file).is_ok_and(|target| points.iter().any(|point| target.starts_with(point))) {
-        return None;
-    }
-    Some(String::from_utf8_lossy(&fs::read(file).ok()?).into_owned())
 }

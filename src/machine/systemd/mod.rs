@@ -10,6 +10,7 @@
 
 mod conditions;
 pub mod generator;
+mod local_files;
 mod majority;
 mod quadlets;
 pub mod remount;

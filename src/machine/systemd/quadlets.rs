@@ -5,6 +5,7 @@
 //! order itself. The usual way is `RequiresMountsFor=` in the quadlet, which orders the service after the mount's
 //! systemd unit. But a node mounts by itself, without a line in fstab, so at boot systemd knows no such unit.
 
+use super::local_files;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -44,7 +45,7 @@ struct Quadlet {
 
 impl Quadlet {
     fn read(file: &Path) -> Option<Quadlet> {
-        Some(Quadlet { file_name: file.file_name()?.to_str()?.to_owned(), text: fs::read_to_string(file).ok()? })
+        Some(Quadlet { file_name: file.file_name()?.to_str()?.to_owned(), text: local_files::read(file)? })
     }
 
     /// Whether a line that is not a comment contains this path or file name, even as part of a longer one.
@@ -61,10 +62,8 @@ impl Quadlet {
 }
 
 fn files_below(directory: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let is_directory = |entry: &fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
-    entries
-        .filter_map(Result::ok)
+    local_files::entries(directory)
         .flat_map(|entry| if is_directory(&entry) { files_below(&entry.path()) } else { vec![entry.path()] })
         .collect()
 }

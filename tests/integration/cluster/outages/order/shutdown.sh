@@ -11,7 +11,7 @@ printf '[Unit]\nConditionPathExists=!/srv/shared2\n#ConditionPathExists=/srv/sha
 printf '[Unit]\nAssertPathExists=/srv/shared\n' >/etc/containers/systemd/web.container
 ln -s ../srv/shared/app /etc/app
 ln -s loop /etc/loop
-printf '[Unit]\nConditionPathExists=/etc/loop/x\nConditionPathExists=!/etc/app/config\n' >$units/linked.service
+printf '[Unit]\nConditionPathExists=/etc/loop/x\nConditionPathExists=!%%E/app/config\n' >$units/linked.service
 keelfs systemd generate generated
 is "$(echo generated/{amended,first@,linked,web}.service.d)" on_one_line dirname generated/*/keelfs-conditions.conf
 grep -x After=keelfs-await@srv-shared.service generated/first@.service.d/keelfs-conditions.conf
