@@ -66,7 +66,9 @@ impl Call {
             Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } | Command::SetDefaultTtl { .. } => {
                 let directory = self.ask_for_change(ask::attributes(ino)).await?;
                 self.check_owner_strictly(&directory)?;
-                let reaches_below = !matches!(command, Command::SetDefaultTtl { .. });
+                // A folder that ends leaves what is below it to the folder above it.
+                let reaches_below =
+                    !matches!(command, Command::SetDefaultTtl { .. }) || Box::pin(self.is_nested_folder(ino)).await?;
                 if reaches_below && directory.kind == FileKind::Directory {
                     Box::pin(self.check_may_expire_below(ino)).await?;
                 }
@@ -91,6 +93,28 @@ impl Call {
                 self.submit_with(command, body).await.map(drop)
             }
             command => self.submit_with(command, body).await.map(drop),
+        }
+    }
+
+    /// Whether this is a folder for temporary files, and has another one above it.
+    async fn is_nested_folder(&self, ino: Ino) -> Result<bool, Errno> {
+        if !self.is_folder(ino).await? {
+            return Ok(false);
+        }
+        let mut ancestor = ino;
+        while ancestor != Ino::ROOT {
+            ancestor = self.ask_for_change(ask::parent(ancestor)).await?.ino;
+            if self.is_folder(ancestor).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn is_folder(&self, ino: Ino) -> Result<bool, Errno> {
+        match self.ask_for_change(ask::xattr(ino, Bytes::from_static(b"user.keelfs.default-ttl"))).await {
+            Err(Errno::NO_XATTR) => Ok(false),
+            value => value.map(|value| value.ends_with(b" inside") || value.ends_with(b" unchanged")),
         }
     }
 

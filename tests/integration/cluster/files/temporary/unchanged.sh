@@ -72,6 +72,13 @@ for mode in 755 1777; do
 done
 chmod 0777 mnt1/team/own/backups
 as_user '1h unchanged'
+
+# The end of an inner folder would leave the same files to the outer one.
+chmod 700 mnt1/team/own/backups
+set_attribute default-ttl '30d unchanged' mnt1/team/own
+for value in 0 '1d own'; do
+    refused 'not permitted' setpriv --reuid 1000 --regid 1000 --clear-groups setfattr -n user.keelfs.default-ttl -v "$value" mnt1/team/own
+done
 rm -r mnt1/team/own
 
 echo secret >mnt1/secret
