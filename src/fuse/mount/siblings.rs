@@ -7,6 +7,12 @@ pub trait Siblings: Send + Sync {
     /// The major and minor device numbers of the siblings.
     fn devices(&self) -> Vec<(u32, u32)>;
 
+    /// Whether there were siblings a moment ago. This is cheap.
+    fn may_exist(&self) -> bool;
+
+    /// The mount point of a sibling that shows files of the directory at `path`.
+    fn showing(&self, path: &[u8]) -> Option<PathBuf>;
+
     /// The mounted directory was moved to `path`. Returns the mount point of a sibling that now shows the same files.
     fn moved_to(&self, path: &[u8]) -> Option<PathBuf>;
 

@@ -5,28 +5,58 @@
 
 use super::call::Call;
 use crate::kernel_cache::refresher::devices_of_descriptors;
-use fuser::Errno;
+use bytes::Bytes;
+use fuser::{Errno, INodeNo};
 use keelfs_fs::Ino;
 use keelfs_proxy::ask;
+use std::path::Path;
 
 impl Call {
     /// `ESTALE` if the mounted directory has left its path for a place where it overlaps a sibling.
     pub(super) async fn check_moved_root(&self) -> Result<(), Errno> {
         let Some(siblings) = &self.mounted.siblings else { return Ok(()) };
-        let path = match self.ask(ask::path(self.mounted.root.ino())).await {
-            // The directory was deleted, and so is empty.
-            Err(Errno::ENOENT | Errno::ESTALE) => return Ok(()),
-            path => path?,
+        let Some(path) = self.path_of(self.mounted.root.ino()).await? else { return Ok(()) };
+        siblings.moved_to(&path).map_or(Ok(()), |other| Err(self.refuse_overlap(&path, &other)))
+    }
+
+    /// `ESTALE` if this directory was moved into a sibling. A working directory or a bind mount still leads to it, by a
+    /// path that does not pass the mount's root.
+    pub(super) async fn check_moved_directory(&self, directory: Ino) -> Result<(), Errno> {
+        let Some(siblings) = self.mounted.siblings.as_ref().filter(|siblings| siblings.may_exist()) else {
+            return Ok(());
         };
-        let Some(other) = siblings.moved_to(&path) else { return Ok(()) };
+        // Unlike the path, the parents are usually cached.
+        let mut ancestor = directory;
+        while ancestor != self.mounted.root.ino() {
+            if ancestor == Ino::ROOT {
+                let Some(path) = self.path_of(directory).await? else { return Ok(()) };
+                return siblings.showing(&path).map_or(Ok(()), |other| Err(self.refuse_overlap(&path, &other)));
+            }
+            ancestor = match self.ask(ask::parent(ancestor)).await {
+                Err(Errno::ENOENT | Errno::ESTALE) => return Ok(()),
+                parent => parent?.ino,
+            };
+        }
+        self.current_ino(INodeNo::ROOT).await.map(drop)
+    }
+
+    /// `None`: the directory was deleted, and so is empty.
+    async fn path_of(&self, directory: Ino) -> Result<Option<Bytes>, Errno> {
+        match self.ask(ask::path(directory)).await {
+            Err(Errno::ENOENT | Errno::ESTALE) => Ok(None),
+            path => path.map(Some),
+        }
+    }
+
+    fn refuse_overlap(&self, path: &[u8], other: &Path) -> Errno {
         let message = format!(
-            "the mounted directory was moved to {}, so {} shows the same files, and `mv` or `cp` between the two mounts \
-             could destroy them: move the directory back, or unmount one of the two",
+            "a directory of this mount was moved to {}, so {} shows the same files, and `mv` or `cp` between the two \
+             mounts could destroy them: use that mount, or move the directory back",
             path.escape_ascii(),
             other.display()
         );
         self.mounted.warnings.warn("overlap", message);
-        Err(Errno::ESTALE)
+        Errno::ESTALE
     }
 
     /// `EBUSY` if the caller, which empties this file, has it open through a sibling, as `cp` has its source.

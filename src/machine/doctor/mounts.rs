@@ -230,8 +230,8 @@ fn check_mount(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) ->
             CHECK.bad(format!("every call on {shown} fails"), format!("its log says why; {remount_by_hand}"))
         }
         Health::Deleted => CHECK.bad(
-            format!("the source of the mount at {shown} was deleted"),
-            format!("restore the source if it is missing. If this finding stays, {remount}"),
+            format!("the source of the mount at {shown} was deleted, or moved into another mount"),
+            format!("restore the source, or move it back. If this finding stays, {remount}"),
         ),
         Health::Unreachable => CHECK.skipped(format!("this user cannot access {shown}")),
         Health::Silent => CHECK.bad(format!("{shown} does not respond"), remedy_for_silence(path, wanted, servers)),

@@ -7,6 +7,10 @@ use parking_lot::Mutex;
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// For how long [`Siblings::may_exist`] repeats its result.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Announced {
     directory: MountedDirectory,
@@ -15,6 +19,8 @@ struct Announced {
     scope: Vec<u8>,
     /// The claim of the path to which the directory was moved.
     claim: Mutex<Option<UnixDatagram>>,
+    /// When siblings were last looked for, and whether there were any.
+    last_search: Mutex<Option<(Instant, bool)>>,
 }
 
 /// `None`: this mount can have no siblings, or tolerates them.
@@ -23,7 +29,13 @@ pub(super) fn of(directory: MountedDirectory, scope: &[u8]) -> Option<Arc<dyn Si
         return None;
     }
     let device = table::mounted_at(directory.point())?.device_numbers()?;
-    Some(Arc::new(Announced { directory, device, scope: scope.into(), claim: Mutex::default() }))
+    Some(Arc::new(Announced {
+        directory,
+        device,
+        scope: scope.into(),
+        claim: Mutex::default(),
+        last_search: Mutex::default(),
+    }))
 }
 
 impl Siblings for Announced {
@@ -31,6 +43,16 @@ impl Siblings for Announced {
         let mut devices = self.directory.devices_of_cluster();
         devices.retain(|device| *device != self.device);
         devices
+    }
+
+    fn may_exist(&self) -> bool {
+        let mut last_search = self.last_search.lock();
+        last_search.take_if(|(at, _)| at.elapsed() >= SEARCH_INTERVAL);
+        last_search.get_or_insert_with(|| (Instant::now(), !self.devices().is_empty())).1
+    }
+
+    fn showing(&self, path: &[u8]) -> Option<PathBuf> {
+        self.directory.moved_to(&self.scope, path).overlapping_point(&[self.device])
     }
 
     fn moved_to(&self, path: &[u8]) -> Option<PathBuf> {

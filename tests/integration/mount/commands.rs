@@ -346,6 +346,15 @@ fn mounts_that_come_to_share_a_file_do_not_destroy_it() {
     assert!(runs("cp", &page, &mail.join("copy")));
     assert_eq!(fs::read_to_string(mail.join("copy")).expect("the copy"), "hello");
 
+    // A working directory still leads to a directory that was moved into the other mount.
+    fs::create_dir(web.join("part")).expect("a directory");
+    fs::write(web.join("part/file"), "kept").expect("a file");
+    let script = r#"mv "$0/web/part" "$0/mail/" && mv file "$1/part/file""#;
+    let mut moves = Command::new("sh");
+    moves.current_dir(web.join("part")).args(["-c", script, text(&all), text(&mail)]);
+    assert!(!moves.status().expect("a status").success());
+    assert_eq!(fs::read_to_string(mail.join("part/file")).expect("the file"), "kept");
+
     // A move beside the other mount is harmless.
     fs::rename(all.join("web"), all.join("old")).expect("a rename");
     assert_eq!(fs::read_to_string(&page).expect("the page"), "hello");

@@ -93,7 +93,7 @@ fn try_mount(mount: MountInfo) -> Option<FailedMount> {
         Health::Dead => "its process has ended",
         Health::Silent => "it does not respond",
         Health::Failed => "every call fails",
-        Health::Deleted => "its source was deleted",
+        Health::Deleted => "its source was deleted, or moved into another mount",
     };
     Some(FailedMount { path: mount.path, why })
 }

@@ -60,7 +60,10 @@ impl Call {
         let query = Query::Lookup { parent, name };
         match self.lookup_and_prefetch(parent, &query).await {
             Ok(answer) => {
-                let found = typed(answer)?;
+                let found: Attributes = typed(answer)?;
+                if found.kind != FileKind::Directory && self.mounted.siblings.is_some() {
+                    Box::pin(self.check_moved_directory(parent)).await?;
+                }
                 self.check_not_source(&at, &found, previous).await?;
                 self.found_entry(at, found, query).await.map(Some)
             }
