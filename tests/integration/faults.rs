@@ -12,6 +12,7 @@ const ROWS: usize = 82;
 /// The first words of a cell that names no test.
 const NO_TEST: &str = "not shown:";
 const MACHINES: &str = "tests/machines";
+const STORIES: &str = "tests/machines/stories";
 const CHAOS: &str = "tests/chaos";
 
 #[test]
@@ -68,7 +69,7 @@ fn runs(root: &Path, name: &str) -> bool {
     if file == CHAOS {
         nemeses(root).contains_key(function)
     } else if file == MACHINES {
-        let events = ["story", "outages"].map(|story| read(&root.join(MACHINES).join(story))).concat();
+        let events = ["story", "outages"].map(|story| read(&root.join(STORIES).join(story))).concat();
         events.lines().any(|event| event.split(' ').next() == Some(function))
     } else {
         tests_of(&read(&root.join(file))).contains(function) || is_called(root, file, function)

@@ -1,4 +1,5 @@
-//! `keelfs status --check` and `--wait`, and the recipes of the manual. `tests/machines/alarms` runs them from real cron.
+//! `keelfs status --check` and `--wait`, and the recipes of the manual. `tests/machines/stories/alarms` runs them
+//! from real cron.
 
 use crate::cluster::manual::{examples, page};
 use crate::cluster::shell::{script, variable};

@@ -1,5 +1,5 @@
 //! What stops before the mount, and starts after it. Each test is a script in `order`, with mocks of Docker and of the
-//! services. `tests/machines/order` has the real ones.
+//! services. `tests/machines/stories/order` has the real ones.
 
 use crate::cluster::manual::machines::Machines;
 use crate::cluster::shell::FUNCTIONS;

@@ -1,4 +1,4 @@
-# docs/nightly.md. The timer itself runs in tests/machines/nightly.
+# docs/nightly.md. The timer itself runs in tests/machines/stories/nightly.
 # shellcheck shell=bash
 # shellcheck disable=SC2029 # the commands for ssh are put together here
 

@@ -1,4 +1,4 @@
-# Runs the services of stubborn/, which only keelfs can restart, and checks them. A service is named MACHINE/FORM-KIND, such as
+# Runs the services of files/stubborn, which only keelfs can restart, and checks them. A service is named MACHINE/FORM-KIND, such as
 # web/container-sqlite. That is also the path of its records, and of its directory below $volumes.
 # shellcheck shell=bash disable=SC2034,SC2154 # run.bash sources the files that share the variables
 
@@ -29,8 +29,8 @@ run_services() {
 }
 
 copy_stubborn() {
-    install -D --target-directory "/run/$1/disk/stubborn/bin" "$here"/stubborn/*
-    install -m 644 "$here"/units/*@.service "/run/$1/disk/etc/systemd/system"
+    install -D --target-directory "/run/$1/disk/stubborn/bin" "$machine_files"/stubborn/*
+    install -m 644 "$machine_files"/units/*@.service "/run/$1/disk/etc/systemd/system"
 }
 
 # add_service SERVICE

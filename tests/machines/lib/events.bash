@@ -45,7 +45,7 @@ cut_off() {
 
 # cut_off_and_initialize MACHINE SECONDS: meanwhile, two services start that write a default if their file is missing.
 cut_off_and_initialize() {
-    cp "$here/units/initialize@.service" "/run/$1/disk/etc/systemd/system"
+    cp "$machine_files/units/initialize@.service" "/run/$1/disk/etc/systemd/system"
     on "$1" systemctl daemon-reload
     on "$1" dd if=/state of=/srv/shared/present bs=100 count=1 conv=fsync status=none
     cut_off "$@" &

@@ -150,13 +150,13 @@ fake_clock() {
     local disk=/run/$1/disk unit helper
     cp /usr/lib/*/faketime/libfaketimeMT.so.1 "$disk/usr/local/lib"
     echo "$2" >"$disk/etc/clock-offset"
-    cp "$here/units/clock.env" "$disk/etc"
+    cp "$machine_files/units/clock.env" "$disk/etc"
     for unit in keelfs.service keelfs-.service; do
-        install -D -m 644 "$here/units/clock.conf" "$disk/etc/systemd/system/$unit.d/clock.conf"
+        install -D -m 644 "$machine_files/units/clock.conf" "$disk/etc/systemd/system/$unit.d/clock.conf"
     done
     # mount(8) removes LD_PRELOAD from the environment of its helper.
     for helper in "$disk"/usr/sbin/mount{,.fuse}.keelfs; do
-        install "$here/units/mount-with-clock" "$helper"
+        install "$machine_files/units/mount-with-clock" "$helper"
     done
 }
 

@@ -48,7 +48,7 @@ check_refused() {
 # The provisioner repeats a script whose result it has missed, and on any machine.
 provide_claim() {
     local volume machine
-    yaml_to_json <"$here/../../contrib/keelfs.k3s.yaml" >recipe.json
+    yaml_to_json <"$repository/contrib/keelfs.k3s.yaml" >recipe.json
     recipe_setting helperPod.yaml | yaml_to_json >helper.json
     volume=$(recipe_setting config.json | jq --exit-status --raw-output .sharedFileSystemPath)/pvc-1_default_uploads
     for machine in web keel2; do

@@ -1,4 +1,4 @@
-# Docker and Compose on the machines, with the commands and files of docs/containers.md. The containers run the programs in app/,
+# Docker and Compose on the machines, with the commands and files of docs/containers.md. The containers run the programs in files/app,
 # and their output goes to the journal of their machine.
 # shellcheck shell=bash disable=SC2034,SC2154 # run.bash sources the files that share the variables
 
@@ -102,7 +102,7 @@ import_image() {
 }
 
 import_app() {
-    install -D --target-directory "/run/$1/disk/app/bin" "$here"/app/*
+    install -D --target-directory "/run/$1/disk/app/bin" "$machine_files"/app/*
     head -c 12M /dev/urandom >"/run/$1/disk/app/state"
     import_image "$1" app /bin/{bash,dd,sleep,sqlite3}
 }
@@ -111,7 +111,7 @@ import_app() {
 add_listed_service() {
     local machine
     for machine in "${machines[@]}"; do
-        cp "$here/units/backup.service" "/run/$machine/disk/etc/systemd/system"
+        cp "$machine_files/units/backup.service" "/run/$machine/disk/etc/systemd/system"
         on "$machine" systemctl --quiet --no-reload enable backup
         follow_on "$machine" 'Boot and shutdown' bash
     done

@@ -1,5 +1,5 @@
 # Upgrades, remounts and reboots that begin on all machines in the same second, and the way back to an earlier release. The commands
-# arrive through real ssh. The machines run the logger of services/, and the recipes for cron.
+# arrive through real ssh. The machines run the logger of files/services, and the recipes for cron.
 # shellcheck shell=bash disable=SC2016,SC2029,SC2034,SC2154 # run.bash sources the files that share the variables
 
 # The ssh of each machine's command.
@@ -58,7 +58,7 @@ allow_ssh() {
 delay_shutdown() {
     local disk=/run/$1/disk
     printf '[Login]\nInhibitDelayMaxSec=30\n' >>"$disk/etc/systemd/logind.conf"
-    cp "$here/units/inhibitor.service" "$disk/etc/systemd/system"
+    cp "$machine_files/units/inhibitor.service" "$disk/etc/systemd/system"
     systemctl --quiet --root "$disk" enable inhibitor.service
 }
 
@@ -392,7 +392,7 @@ wait_for_plain_reboot() {
 
 # After its reboot, keel3 has a service whose start lasts until /run/may-start exists. keel1 must wait for that service.
 wait_for_slow_service() {
-    cp "$here/units/slow.service" /run/keel3/disk/etc/systemd/system
+    cp "$machine_files/units/slow.service" /run/keel3/disk/etc/systemd/system
     on keel3 systemctl --quiet enable slow
     begin_on keel3 'keelfs reboot'
     await "keel3 has the turn" has_said keel3 '^ordering the reboot'

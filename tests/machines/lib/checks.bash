@@ -2,7 +2,7 @@
 # shellcheck shell=bash disable=SC2154 # run.bash sources the files that set the variables
 
 patience_seconds=150
-# Whether the machines run the programs of services/.
+# Whether the machines run the programs of files/services.
 has_apps=no
 
 # The run fails, but continues to find more.

@@ -52,7 +52,7 @@ import_postgres() {
     chmod 1777 "$disk/postgres/tmp"
     echo postgres:x:999:999::/:/bin/sh >"$disk/postgres/etc/passwd"
     ln -s "/$programs"/{postgres,initdb,psql} "$disk/postgres/usr/local/bin"
-    install "$here/app/docker-entrypoint.sh" "$disk/postgres/usr/local/bin"
+    install "$machine_files/app/docker-entrypoint.sh" "$disk/postgres/usr/local/bin"
     on "$1" cp -a --parents /usr/lib/postgresql /usr/share/postgresql /usr/share/zoneinfo /postgres
     import_image "$1" postgres "/$programs"/{postgres,initdb,psql} /bin/sh /usr/bin/{rm,keelfs}
     on "$1" docker tag postgres postgres:15

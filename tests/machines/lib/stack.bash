@@ -1,4 +1,4 @@
-# The Compose file of compose/ on a node and on a client, with Swarm and Podman beside it: the events of the file `stack`. After each
+# The Compose file of files/compose on a node and on a client, with Swarm and Podman beside it: the events of the story `stack`. After each
 # event, each service must store into the cluster again, or `keelfs status` must name it with a command that helps.
 # shellcheck shell=bash disable=SC2016,SC2034,SC2154 # run.bash sources the files that share the variables
 
@@ -16,7 +16,7 @@ start_stacks() {
         on keel1 keelfs invite --client | on web keelfs setup --invitation -
         for machine in "${stack_hosts[@]}"; do
             on "$machine" mkdir "/srv/shared/$machine"
-            on "$machine" env "VOLUME=/srv/shared/$machine" docker-compose -p stack -f - up --detach <"$here/compose/compose.yaml"
+            on "$machine" env "VOLUME=/srv/shared/$machine" docker-compose -p stack -f - up --detach <"$machine_files/compose/compose.yaml"
             on "$machine" docker stop stopped
             start_podman "$machine"
         done
@@ -45,10 +45,10 @@ start_podman() {
         --volume "/srv/shared/$1:/data" app storer /data/podman
     on "$1" systemctl enable --now podman-restart
     if has_quadlets "$1"; then
-        install -D -m 644 --target-directory "$etc/containers/systemd" "$here/compose/quadlet.container"
+        install -D -m 644 --target-directory "$etc/containers/systemd" "$machine_files/compose/quadlet.container"
         on "$1" systemctl daemon-reload
     else
-        cp "$here/compose/quadlet.service" "$etc/systemd/system"
+        cp "$machine_files/compose/quadlet.service" "$etc/systemd/system"
         echo quadlet >>"$etc/keelfs/containers"
         on "$1" systemctl enable quadlet
     fi

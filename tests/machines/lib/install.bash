@@ -56,12 +56,12 @@ install_services() {
     fi
     head -c 12M /dev/urandom >"$disk/state"
     touch "$RECORDS/$1"/{logger,reader,database,saver,written}
-    cp "$here"/services/* "$disk/usr/local/bin"
-    cp "$here"/units/app-*.service "$disk/etc/systemd/system"
-    install -D -m 644 "$here/units/$role.conf" "$disk/etc/systemd/system/app-.service.d/$role.conf"
-    cp "$here/units/restart.conf" "$disk/etc/systemd/system/app-.service.d"
+    cp "$machine_files"/services/* "$disk/usr/local/bin"
+    cp "$machine_files"/units/app-*.service "$disk/etc/systemd/system"
+    install -D -m 644 "$machine_files/units/$role.conf" "$disk/etc/systemd/system/app-.service.d/$role.conf"
+    cp "$machine_files/units/restart.conf" "$disk/etc/systemd/system/app-.service.d"
     # The line that the manual gives.
-    grep '^/srv/shared/www ' "$here/../../docs/mounting.md" >>"$disk/etc/fstab"
+    grep '^/srv/shared/www ' "$repository/docs/mounting.md" >>"$disk/etc/fstab"
     # With nofail, a line also works if its author has forgotten _netdev.
     if [ "$1" = keel2 ]; then
         sed -i s/_netdev,// "$disk/etc/fstab"
@@ -75,5 +75,5 @@ manual_example() {
         /^## / { in_section = ($0 == heading) }
         /^```/ { in_block = (in_section && $0 == fence && ++seen == wanted); next }
         in_block { print }
-        END { exit seen < wanted }' "$here/../../docs/$1.md"
+        END { exit seen < wanted }' "$repository/docs/$1.md"
 }
