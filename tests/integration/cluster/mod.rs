@@ -21,6 +21,7 @@ mod membership;
 mod monitoring;
 mod outages;
 mod package;
+mod releases;
 mod security;
 mod shell;
 mod snapshots;
