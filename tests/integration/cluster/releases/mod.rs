@@ -28,3 +28,8 @@ fn the_witness_of_each_release_has_what_a_node_has_missed() {
 fn the_settings_of_each_release_are_accepted() {
     run(0, include_str!("settings.sh"));
 }
+
+#[test]
+fn an_old_format_rises_to_the_floor_despite_a_hold_and_a_missing_member() {
+    run(3, include_str!("floor.sh"));
+}
