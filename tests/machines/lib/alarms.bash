@@ -191,7 +191,7 @@ ssh_with_reboots() {
     wait $waiter || violation "the wait on $1 has failed"
 }
 
-# The loop that the manual of 0.10.0 gives, which must keep working.
+# Without turns: `status --wait` before each node, as docs/machines.md advises for other maintenance.
 reboot_all_nodes() {
     local host
     for host in "${cluster_nodes[@]}"; do

@@ -244,24 +244,6 @@ reboot_by_cron() {
     rm /run/keel?/disk/etc/cron.d/reboot
 }
 
-# The loops that the manual of 0.10.0 gives. Its loop for reboots is in alarms.bash.
-upgrade_in_old_loop() {
-    local host
-    for host in "${machines[@]}"; do
-        await "the replicas agree" ssh keel1 keelfs check
-        ssh "$host" "cd /root && $install_command" >>installation
-        ssh keel1 keelfs status --wait >>installation
-    done
-}
-
-remount_in_old_loop() {
-    local host
-    for host in "${cluster_nodes[@]}"; do
-        ssh keel1 keelfs status --wait >>installation
-        ssh "$host" keelfs remount >>installation
-    done
-}
-
 # --- obstacles
 
 # Lets the node of keel1 run a program that differs from that of the package, by one byte at its end.
@@ -437,10 +419,8 @@ has_format() {
     prints "^keelfs_state_format $1\$" keel1 keelfs metrics
 }
 
-# The nodes still run the earlier release, which lacks the command.
-hold_with_unpacked_program() {
-    ln -sf "$PACKAGE" keelfs.deb
-    follow_page upgrades 'Going back' bash
+hold_format() {
+    follow_page upgrades 'Going back' sh
 }
 
 # expect_hold FORMAT
@@ -448,7 +428,7 @@ expect_hold() {
     # Without a hold, the format rises within a second or two.
     sleep 10
     has_format "$1" || violation "the format is not held at $1"
-    prints 'the format is held.*snapshot.*release-format' web keelfs status || violation "status does not show the hold"
+    prints "the format is held at $1 instead of.*release-format" web keelfs status || violation "status does not show the hold"
 }
 
 # Uses the features of the running release, and records the result in `contents`.
@@ -468,20 +448,12 @@ list_contents() {
 go_back() {
     local machine line
     dpkg-deb --extract "$EARLIER_PACKAGE" earlier
-    line=$(manual_example upgrades 'Going back' bash 2)
+    line=$(manual_example upgrades 'Going back' bash)
     for machine in "${machines[@]}"; do
         cp "$EARLIER_PACKAGE" "/run/$machine/disk/root/earlier.deb"
     done
-    if earlier/usr/bin/keelfs reboot --help >/dev/null 2>&1; then
-        at_once "$line" "${machines[@]}"
-        at_once 'keelfs remount' "${machines[@]}"
-    else
-        # The earlier release takes no turns, and may lack `status --wait`.
-        for machine in "${machines[@]}"; do
-            await "the replicas agree" ssh keel1 keelfs check
-            at_once "$line && keelfs remount" "$machine"
-        done
-    fi
+    at_once "$line" "${machines[@]}"
+    at_once 'keelfs remount' "${machines[@]}"
     await_calm
     for machine in "${cluster_nodes[@]}"; do
         on "$machine" cat "/proc/$(on "$machine" systemctl show --value --property MainPID keelfs)/exe" |
