@@ -41,13 +41,13 @@ impl Header {
     }
 
     /// Store as much of the text as fits.
-    pub fn set_text(&mut self, field: Field, text: &[u8]) {
+    pub(crate) fn set_text(&mut self, field: Field, text: &[u8]) {
         let length = text.len().min(field.len());
         self.0[field][..length].copy_from_slice(&text[..length]);
     }
 
     /// Store a number. Returns `false` if the number does not fit; the field is then unchanged.
-    pub fn set_number(&mut self, field: Field, number: u64) -> bool {
+    pub(crate) fn set_number(&mut self, field: Field, number: u64) -> bool {
         let width = field.len() - 1;
         let digits = format!("{number:0width$o}\0");
         let fits = digits.len() == field.len();
@@ -101,7 +101,7 @@ impl Header {
         if is_binary { parse_binary(bytes) } else { parse_octal(bytes) }
     }
 
-    pub fn unsigned(&self, field: Field) -> Option<u64> {
+    pub(crate) fn unsigned(&self, field: Field) -> Option<u64> {
         self.number(field)?.try_into().ok()
     }
 }

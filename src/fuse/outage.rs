@@ -124,57 +124,57 @@ impl Outage {
     /// Record that this thread has got a last known answer. A call normally gets such an answer only after it has
     /// waited a while for the cluster. A tool such as `df` makes several calls, and with this record only the first
     /// one waits.
-    pub fn note_answered(&self, tid: u32) {
+    pub(crate) fn note_answered(&self, tid: u32) {
         self.answered.lock().insert(tid, (), Instant::now() + TOOL_RUN_TIME);
     }
 
-    pub fn has_just_answered(&self, tid: u32) -> bool {
+    pub(crate) fn has_just_answered(&self, tid: u32) -> bool {
         self.answered.lock().get(&tid).is_some()
     }
 
-    pub fn note_first_root(&self, attributes: Attributes) {
+    pub(crate) fn note_first_root(&self, attributes: Attributes) {
         self.first_root.get_or_init(|| attributes);
     }
 
-    pub fn first_root(&self) -> Option<Attributes> {
+    pub(crate) fn first_root(&self) -> Option<Attributes> {
         self.first_root.get().copied()
     }
 
     /// Remember an answer about the root's extended attributes. "No such attribute" is an answer; other errors are not.
-    pub fn note_root_xattr(&self, asked: RootXattr, answer: &Result<Bytes, Errno>) {
+    pub(crate) fn note_root_xattr(&self, asked: RootXattr, answer: &Result<Bytes, Errno>) {
         if matches!(answer, Ok(_) | Err(Errno::NO_XATTR)) {
             self.root_xattrs.lock().insert(asked, answer.clone());
         }
     }
 
-    pub fn last_root_xattr(&self, asked: RootXattr) -> Option<Result<Bytes, Errno>> {
+    pub(crate) fn last_root_xattr(&self, asked: RootXattr) -> Option<Result<Bytes, Errno>> {
         self.root_xattrs.lock().get(&asked).cloned()
     }
 
     /// Remember an answer to `statfs`. At [`CAPACITIES_MAX`] inodes, only the answers for those inodes are updated.
-    pub fn note_capacity(&self, ino: Ino, capacity: (Capacity, Space)) {
+    pub(crate) fn note_capacity(&self, ino: Ino, capacity: (Capacity, Space)) {
         let mut capacities = self.capacities.lock();
         if capacities.len() < CAPACITIES_MAX || capacities.contains_key(&ino) {
             capacities.insert(ino, capacity);
         }
     }
 
-    pub fn last_capacity(&self, ino: Ino) -> Option<(Capacity, Space)> {
+    pub(crate) fn last_capacity(&self, ino: Ino) -> Option<(Capacity, Space)> {
         self.capacities.lock().get(&ino).copied()
     }
 
     /// Mark this thread as unchecked in a directory. `false`: there is no space for the mark, so the thread must not
     /// get the last known attributes.
-    pub fn note_unchecked(&self, directory: Ino, tid: u32) -> bool {
+    pub(crate) fn note_unchecked(&self, directory: Ino, tid: u32) -> bool {
         self.unchecked.lock().insert((directory, tid), (), Instant::now() + UNCHECKED_TIME)
     }
 
-    pub fn is_unchecked(&self, directory: Ino, tid: u32) -> bool {
+    pub(crate) fn is_unchecked(&self, directory: Ino, tid: u32) -> bool {
         self.unchecked.lock().get(&(directory, tid)).is_some()
     }
 
     /// Remove the thread's mark. Returns whether it had one.
-    pub fn take_unchecked(&self, directory: Ino, tid: u32) -> bool {
+    pub(crate) fn take_unchecked(&self, directory: Ino, tid: u32) -> bool {
         self.unchecked.lock().remove(&(directory, tid)).is_some()
     }
 }

@@ -76,7 +76,7 @@ impl Clients {
 
     /// Try to make space for one more client, and return whether there is space now. At the limit, the client that has
     /// been idle longest is disconnected, provided that it has been idle for more than [`IDLE_CROWDED`].
-    pub async fn admit_one(&mut self) -> bool {
+    pub(crate) async fn admit_one(&mut self) -> bool {
         // Connections that have ended still count until their tasks are joined.
         while let Some(ended) = self.tasks.try_join_next_with_id() {
             self.remove(ended);

@@ -108,7 +108,7 @@ impl Parser {
     }
 
     /// The next complete or malformed request; `None`: more bytes are needed.
-    pub fn next_event(&mut self) -> Option<Parsed> {
+    pub(crate) fn next_event(&mut self) -> Option<Parsed> {
         let event = self.take_event();
         if self.buffer.is_empty() {
             // Hold no memory between requests.
@@ -147,7 +147,7 @@ impl Parser {
     }
 
     /// The whole length of the content that is arriving. 0 if the parser awaits no content.
-    pub fn awaited_content_bytes(&self) -> usize {
+    pub(crate) fn awaited_content_bytes(&self) -> usize {
         match self.state {
             Expecting::Content { length, .. } => length,
             _ => 0,
@@ -155,7 +155,7 @@ impl Parser {
     }
 
     /// Whether a request has begun and is not complete.
-    pub fn is_within_request(&self) -> bool {
+    pub(crate) fn is_within_request(&self) -> bool {
         !self.buffer.is_empty() || matches!(self.state, Expecting::Content { .. })
     }
 

@@ -34,7 +34,7 @@ pub enum Response {
 }
 
 impl Response {
-    pub fn append_to(&self, out: &mut Vec<u8>) {
+    pub(crate) fn append_to(&self, out: &mut Vec<u8>) {
         let written = match self {
             Response::Deleted => write!(out, "OK\r\n"),
             Response::Written { version } => write!(out, "OK {}\r\n", version.0),

@@ -108,7 +108,12 @@ impl Shared {
     }
 
     /// The segment that holds the record at `position`. `index` is only for the error.
-    pub fn segment_at(&self, memory: &Memory, position: &Position, index: u64) -> Result<Arc<Segment>, StorageError> {
+    pub(crate) fn segment_at(
+        &self,
+        memory: &Memory,
+        position: &Position,
+        index: u64,
+    ) -> Result<Arc<Segment>, StorageError> {
         memory.segments.get(&position.segment).cloned().ok_or_else(|| StorageError::Damaged {
             file: self.disk.path_of(&segment_name(position.segment)),
             offset: position.offset as u64,
@@ -133,7 +138,7 @@ impl Shared {
     ///
     /// The record's command and *head* (its header and the checksums of its body) must still be intact. An import names
     /// only a log index, and no term, so only those checksums show that it is the body of this very entry.
-    pub fn read_with_imported_body(
+    pub(crate) fn read_with_imported_body(
         &self,
         segment: &Segment,
         position: &Position,

@@ -151,7 +151,7 @@ pub fn delete_spare_in_recovery(disk: &dyn Disk) -> bool {
 impl Shared {
     /// The intended number of spares: the minimum, plus one for each whole segment that the next Raft snapshot would
     /// fill. That snapshot is expected to have one and a half times the size of the last one.
-    pub fn spares_wanted(&self) -> usize {
+    pub(crate) fn spares_wanted(&self) -> usize {
         let last_snapshot_bytes = self.snapshot_bytes.load(Ordering::Relaxed);
         let next_snapshot_bytes = last_snapshot_bytes + last_snapshot_bytes / 2;
         (RESERVE_SEGMENTS + next_snapshot_bytes / self.options.segment_bytes) as usize
@@ -215,7 +215,7 @@ impl Shared {
     }
 
     /// Delete one spare to free its space, but never the last one. Returns whether a spare was deleted.
-    pub fn delete_spare(&self) -> bool {
+    pub(crate) fn delete_spare(&self) -> bool {
         let spare = {
             let mut memory = self.memory.lock();
             if memory.spares.len() > 1 { memory.spares.pop() } else { None }
@@ -251,7 +251,7 @@ impl Shared {
 
     /// The next step towards a complete reserve, if the disk has space for it. Cheap, because it is called many times a
     /// second.
-    pub fn next_reserve_step(&self) -> Option<ReserveStep> {
+    pub(crate) fn next_reserve_step(&self) -> Option<ReserveStep> {
         let free_bytes = || self.disk.free_bytes().unwrap_or(0);
         let segment_bytes = self.options.segment_bytes;
         let slack_bytes = segment_bytes / SLACK_DIVISOR;
@@ -282,7 +282,7 @@ impl Shared {
     }
 
     /// Claim the space for the next segment: a spare, or else the right to allocate free bytes of the disk.
-    pub fn claim_segment_space(&self) -> SegmentSpace<'_> {
+    pub(crate) fn claim_segment_space(&self) -> SegmentSpace<'_> {
         if let Some(spare) = self.claim_spare() {
             return SegmentSpace { spare: Some(spare), allocation_guard: None };
         }
@@ -314,7 +314,7 @@ impl Shared {
     }
 
     /// Add a spare to the reserve. `make` allocates the file, and returns its name, or `None` if it has made no spare.
-    pub fn add_spare<E>(&self, make: impl FnOnce() -> Result<Option<String>, E>) -> Result<(), E> {
+    pub(crate) fn add_spare<E>(&self, make: impl FnOnce() -> Result<Option<String>, E>) -> Result<(), E> {
         let _one_at_a_time = self.allocation_lock.lock();
         // `unused_space` needs this value while `make` runs.
         let free_bytes = self.disk.free_bytes().ok();

@@ -204,7 +204,7 @@ fn mounts_with_origins() -> Option<Vec<Mount>> {
 
 /// Whether keelfs itself serves this file. A file system on top of keelfs, such as mergerfs, does not count: it passes
 /// the extended attributes of keelfs on, but caches contents and drops syncs.
-pub fn is_on_keelfs(file: &File) -> io::Result<bool> {
+pub(crate) fn is_on_keelfs(file: &File) -> io::Result<bool> {
     let stat = statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
     let device = (stat.stx_dev_major, stat.stx_dev_minor);
     if let Some(entry) = mounts().find(|entry| entry.device == device) {
@@ -243,12 +243,12 @@ fn handle(path: &Path, flags: OFlags) -> io::Result<File> {
 }
 
 /// The kernel's id of the mount that contains the file. This sends no request to the mount.
-pub fn mount_id(file: &File) -> Option<u64> {
+pub(crate) fn mount_id(file: &File) -> Option<u64> {
     Some(statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::MNT_ID).ok()?.stx_mnt_id)
 }
 
 /// The link in `/proc` that leads to an open file, even if the file has no name.
-pub fn link_to(file: &File) -> PathBuf {
+pub(crate) fn link_to(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 

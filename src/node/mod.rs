@@ -27,7 +27,7 @@ mod diverged;
 pub mod exit;
 pub mod expiry;
 mod fatal;
-pub mod identity;
+mod identity;
 mod ledger;
 mod losses;
 pub mod members;

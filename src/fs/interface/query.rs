@@ -95,7 +95,7 @@ pub enum Query {
 
 impl Query {
     /// The inode that the query is about. `None` if the query names no single inode.
-    pub fn inode_mut(&mut self) -> Option<&mut Ino> {
+    pub(crate) fn inode_mut(&mut self) -> Option<&mut Ino> {
         match self {
             Query::Lookup { parent: ino, .. }
             | Query::Attributes { ino }

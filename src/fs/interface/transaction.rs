@@ -86,7 +86,7 @@ impl Transaction {
 
     /// The directory of each name in the checks and the steps. The references are mutable because a node must translate
     /// these inode numbers for a client with a scoped certificate, which sees its own directory as the root.
-    pub fn directories_mut(&mut self) -> Vec<&mut Ino> {
+    pub(crate) fn directories_mut(&mut self) -> Vec<&mut Ino> {
         let checked = self.checks.iter_mut().map(|(Check::Version { at, .. } | Check::Token { at, .. })| at);
         let changed = self.steps.iter_mut().flat_map(|step| match step {
             Step::Write { at, .. } | Step::Remove { at } => vec![at],

@@ -82,7 +82,7 @@ impl Delegation {
 
 impl Delegations {
     /// The inodes that a session has borrowed, in the order of their numbers.
-    pub fn held_by(&self, session: SessionId) -> impl Iterator<Item = Ino> {
+    pub(crate) fn held_by(&self, session: SessionId) -> impl Iterator<Item = Ino> {
         let held = self.shares.iter().filter(move |((_, id), share)| *id == session && **share == Share::Held);
         held.map(|((ino, _), _)| *ino)
     }
@@ -117,7 +117,7 @@ impl Delegations {
 
     /// Whether a delegation is recalled because a snapshot, or a view for a backup, is to be taken. Both need a state
     /// that lacks no queued change, so no new delegation may begin meanwhile.
-    pub fn is_view_waiting(&self) -> bool {
+    pub(crate) fn is_view_waiting(&self) -> bool {
         self.active.iter().any(|(_, delegation)| delegation.recalled == Some(Cause::View))
     }
 
@@ -128,7 +128,7 @@ impl Delegations {
     }
 
     /// The contribution to the hash of the state. `losses` came with a later format, and is hashed separately.
-    pub fn digests(&self) -> [(u64, u128); 3] {
+    pub(crate) fn digests(&self) -> [(u64, u128); 3] {
         [self.active.digest(), self.shares.digest(), self.queues.digest()]
     }
 }

@@ -126,7 +126,7 @@ impl<Tree: Clone> Snapshots<Tree> {
 
     /// The index of the newest snapshot of each schedule. An early deletion spares these.
     /// `running` is a schedule that is about to take a newer snapshot, so none of its present snapshots is listed.
-    pub fn newest_of_schedules(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
+    pub(crate) fn newest_of_schedules(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
         let mut newest = BTreeMap::new();
         for record in self.records() {
             if let Some(schedule) = &record.schedule
@@ -139,7 +139,7 @@ impl<Tree: Clone> Snapshots<Tree> {
     }
 
     /// Remove the scheduled snapshots up to the index `through`, except those in `spared`.
-    pub fn remove_expendable(&mut self, through: LogIndex, spared: &BTreeSet<LogIndex>) {
+    pub(crate) fn remove_expendable(&mut self, through: LogIndex, spared: &BTreeSet<LogIndex>) {
         self.remove(|record| record.is_expendable(spared) && record.index <= through);
     }
 
@@ -156,7 +156,7 @@ impl<Tree: Clone> Snapshots<Tree> {
     }
 
     /// Add to [`Counters::shared_extents`] that so many extents were copied from one file to another.
-    pub fn count_shared_extents(&mut self, extents: usize) {
+    pub(crate) fn count_shared_extents(&mut self, extents: usize) {
         if !self.list.is_empty() {
             self.counters.shared_extents = self.counters.shared_extents.saturating_add(extents as u64);
         }

@@ -68,13 +68,13 @@ impl Process {
     }
 
     /// The process of a caller. `None`: it cannot be identified. Blocks as [`Process::read`] does.
-    pub fn of_thread(tid: u32) -> Option<Process> {
+    pub(crate) fn of_thread(tid: u32) -> Option<Process> {
         if tid == UNKNOWN_THREAD { Some(Process::default()) } else { Process::read(proc::process_of(tid)?) }
     }
 
     /// The process that had the id `pid` at the time `since`, if it still runs. A process that has started later has
     /// only reused the id. Blocks as [`Process::read`] does.
-    pub fn still_running(pid: u32, since: Ticks) -> Option<Process> {
+    pub(crate) fn still_running(pid: u32, since: Ticks) -> Option<Process> {
         // `read` would fail for the id 0, which stands for other pid namespaces. `of_thread` handles that id, and
         // accepts any other process id too, because a process has the id of its main thread.
         Process::of_thread(pid).filter(|process| process.started <= since && !process.is_zombie)
@@ -86,7 +86,7 @@ impl Process {
     }
 
     /// This process, then its parent, and so on. Blocks as [`Process::read`] does.
-    pub fn with_ancestors(self) -> impl Iterator<Item = Process> {
+    pub(crate) fn with_ancestors(self) -> impl Iterator<Item = Process> {
         std::iter::successors(Some(self), Process::parent).take(GENERATIONS_MAX)
     }
 
@@ -103,12 +103,12 @@ impl Process {
         self.has_flag(StatFlags::PF_FORKNOEXEC) && is_forked_from_parent && !self.is_zombie
     }
 
-    pub fn is_kernel_thread(&self) -> bool {
+    pub(crate) fn is_kernel_thread(&self) -> bool {
         self.has_flag(StatFlags::PF_KTHREAD)
     }
 
     /// Whether it is a thread of the kernel that works for anybody, as for loop devices and asynchronous IO.
-    pub fn is_kernel_worker(&self) -> bool {
+    pub(crate) fn is_kernel_worker(&self) -> bool {
         self.has_flag(StatFlags::PF_WQ_WORKER)
     }
 

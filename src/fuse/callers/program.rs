@@ -37,7 +37,7 @@ pub struct Program {
 
 impl Program {
     /// Read the program from `/proc`, which blocks while one of the processes concerned is in `execve`.
-    pub fn of_thread(tid: u32) -> Program {
+    pub(crate) fn of_thread(tid: u32) -> Program {
         let callers_head = Process::of_thread(tid).map(head_of_sid);
         let heads = std::iter::successors(callers_head, |head| parent_of_helper(head).map(head_of_sid));
         let heads: Vec<Process> = heads.take(GENERATIONS_MAX).collect();
@@ -59,7 +59,7 @@ impl Program {
 
     /// The caller's SID, if the SID's leader still runs. All threads with that SID then have the same head, and so the
     /// same program.
-    pub fn sid_with_leader(&self) -> Option<u32> {
+    pub(crate) fn sid_with_leader(&self) -> Option<u32> {
         let head = self.heads.first()?;
         // An id of 0 stands for a process outside the mount's pid namespace, so two such ids need not be one process.
         let is_leader = head.pid == head.sid && head.pid != UNKNOWN_THREAD;
@@ -67,13 +67,13 @@ impl Program {
     }
 
     /// Whether the caller is a thread of the kernel that works for any program, as for a loop device.
-    pub fn is_kernel_worker(&self) -> bool {
+    pub(crate) fn is_kernel_worker(&self) -> bool {
         self.heads.iter().any(Process::is_kernel_worker)
     }
 
     /// Whether the program may have existed at the time `at`, under one of the SIDs that `is_wanted_sid` selects. The
     /// result is always true for a caller that cannot be identified, and never for a worker of the kernel.
-    pub fn may_have_run(&self, at: Ticks, is_wanted_sid: impl Fn(u32) -> bool) -> bool {
+    pub(crate) fn may_have_run(&self, at: Ticks, is_wanted_sid: impl Fn(u32) -> bool) -> bool {
         let is_unidentified = self.heads.is_empty();
         let has_run = |head: &Process| head.started <= at && is_wanted_sid(head.sid) && !head.is_kernel_worker();
         is_unidentified || self.heads.iter().any(has_run)

@@ -102,7 +102,7 @@ impl Progress {
     ///
     /// The reply has woken the thread, so the thread has processed it if the thread sleeps again, or has ended. Once
     /// `patience` has passed since the reading, enough run time counts too.
-    pub fn has_processed_reply(self, patience: Duration) -> bool {
+    pub(crate) fn has_processed_reply(self, patience: Duration) -> bool {
         let is_overdue = since_boot() >= self.read_at + patience;
         let is_awake = Awake::of(self.tid).is_some();
         let has_run = || Progress::of(self.tid).is_some_and(|now| now.has_run_since(self));
@@ -123,7 +123,7 @@ impl Progress {
 #[cfg(test)]
 impl Progress {
     /// A reading for a simulated thread, of which only the id matters.
-    pub fn of_model(tid: u32) -> Progress {
+    pub(crate) fn of_model(tid: u32) -> Progress {
         Progress { tid, ..Progress::default() }
     }
 }

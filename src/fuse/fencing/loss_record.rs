@@ -96,23 +96,23 @@ impl Loss {
     }
 
     /// Whether both stand for the same loss, as two copies of it do.
-    pub fn is_same_as(&self, other: &Loss) -> bool {
+    pub(crate) fn is_same_as(&self, other: &Loss) -> bool {
         self.at == other.at && self.writers == other.writers
     }
 
     /// Whether this program may have lost changes of its own: it is one of the writers, and existed at the loss.
-    pub fn may_have_hit(&self, program: &Program) -> bool {
+    pub(crate) fn may_have_hit(&self, program: &Program) -> bool {
         program.may_have_run(self.at, |sid| self.writers.includes(sid))
     }
 
     /// Whether this inode is known to have lost changes.
-    pub fn has_lost_changes_of(&self, ino: Ino) -> bool {
+    pub(crate) fn has_lost_changes_of(&self, ino: Ino) -> bool {
         self.inodes.as_ref().is_some_and(|inodes| inodes.contains(&ino))
     }
 
     /// Whether a sync of this inode must fail for a program that has lost nothing itself. Such a program may sync on
     /// behalf of a writer, and a success would tell the writer that its changes are durable.
-    pub fn fails_sync(&self, program: &Program, ino: Ino, is_directory: bool) -> bool {
+    pub(crate) fn fails_sync(&self, program: &Program, ino: Ino, is_directory: bool) -> bool {
         let is_older_than_loss = program.may_have_run(self.at, |_any_sid| true);
         if !is_older_than_loss {
             return false;

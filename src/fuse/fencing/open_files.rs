@@ -118,7 +118,7 @@ impl OpenFiles {
         self.0.lock().insert((ino, handle), file);
     }
 
-    pub fn note_failed_write_back(&self, ino: Ino) {
+    pub(crate) fn note_failed_write_back(&self, ino: Ino) {
         for (_, file) in self.0.lock().range_mut(handles_of(ino)) {
             file.has_failed_write_back = true;
         }
@@ -130,7 +130,7 @@ impl OpenFiles {
         removed.is_some_and(|file| file.has_failed_write_back)
     }
 
-    pub fn opener(&self, ino: Ino, handle: u64) -> Option<u32> {
+    pub(crate) fn opener(&self, ino: Ino, handle: u64) -> Option<u32> {
         self.0.lock().get(&(ino, handle))?.opener.id()
     }
 
@@ -140,7 +140,7 @@ impl OpenFiles {
 
     /// The possible mappers of this file that are not recorded yet. The mount must look them up in `/proc`, and
     /// [add](OpenFiles::add_mapper) them. `reader`: the thread that is reading pages of the file now, if any.
-    pub fn unknown_mappers(&self, ino: Ino, reader: Option<Mapper>) -> Vec<Mapper> {
+    pub(crate) fn unknown_mappers(&self, ino: Ino, reader: Option<Mapper>) -> Vec<Mapper> {
         let mut unknown = Vec::new();
         for (&(_, handle), file) in self.0.lock().range(handles_of(ino)) {
             if file.takes_mappers() {
@@ -154,25 +154,25 @@ impl OpenFiles {
         unknown
     }
 
-    pub fn add_mapper(&self, ino: Ino, mapper: Mapper, process: Lineage) {
+    pub(crate) fn add_mapper(&self, ino: Ino, mapper: Mapper, process: Lineage) {
         if let Some(file) = self.0.lock().get_mut(&(ino, mapper.handle)) {
             file.mappers.insert(mapper.tid, process);
         }
     }
 
-    pub fn mappers(&self, ino: Ino) -> Vec<Lineage> {
+    pub(crate) fn mappers(&self, ino: Ino) -> Vec<Lineage> {
         self.0.lock().range(handles_of(ino)).flat_map(|(_, file)| file.mappers.values().cloned()).collect()
     }
 
     /// Fence the handles that this holder had open when it lost its lock.
-    pub fn fence_handles(&self, holder: &LocalHolder) {
+    pub(crate) fn fence_handles(&self, holder: &LocalHolder) {
         for file in self.0.lock().values_mut() {
             file.is_fenced |= file.belongs_to(holder);
         }
     }
 
     /// Whether changes through this handle must fail. `lost` has the holders of lost locks that are not released yet.
-    pub fn is_fenced(&self, ino: Ino, handle: u64, lost: &[LocalHolder]) -> bool {
+    pub(crate) fn is_fenced(&self, ino: Ino, handle: u64, lost: &[LocalHolder]) -> bool {
         let files = self.0.lock();
         let Some(file) = files.get(&(ino, handle)) else { return false };
         // `fence_handles` sets the flag only when the lost lock is released. Until then, its holder is in `lost`.
@@ -180,7 +180,7 @@ impl OpenFiles {
     }
 
     /// Fence the pages of all files that this holder of a lost lock has mapped.
-    pub fn fence_pages(&self, holder: &LocalHolder) {
+    pub(crate) fn fence_pages(&self, holder: &LocalHolder) {
         for ((_, handle), file) in self.0.lock().iter_mut() {
             // If the lock was taken through this very handle, all mappers of the handle rely on the lock.
             let is_locking_handle = *handle == holder.requester.handle;
@@ -189,7 +189,7 @@ impl OpenFiles {
     }
 
     /// The processes that have mapped a file through a handle with fenced pages.
-    pub fn fenced_mappers(&self) -> Vec<Process> {
+    pub(crate) fn fenced_mappers(&self) -> Vec<Process> {
         let files = self.0.lock();
         let mappers = files.values().filter(|file| file.has_fenced_pages).flat_map(|file| file.mappers.values());
         mappers.filter_map(Lineage::process).cloned().collect()
@@ -197,7 +197,7 @@ impl OpenFiles {
 
     /// Whether the write-back of this file's pages must fail. All handles of a file share its pages, so one handle with
     /// fenced pages is enough.
-    pub fn has_fenced_pages(&self, ino: Ino) -> bool {
+    pub(crate) fn has_fenced_pages(&self, ino: Ino) -> bool {
         self.0.lock().range(handles_of(ino)).any(|(_, file)| file.has_fenced_pages)
     }
 }

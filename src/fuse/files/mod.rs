@@ -85,7 +85,7 @@ impl Files {
         &self.overlay
     }
 
-    pub fn closes(&self) -> &Closes {
+    pub(crate) fn closes(&self) -> &Closes {
         &self.closes
     }
 
@@ -93,7 +93,7 @@ impl Files {
         &self.drafts
     }
 
-    pub fn failed_renames(&self) -> &FailedRenames {
+    pub(crate) fn failed_renames(&self) -> &FailedRenames {
         &self.failed_renames
     }
 
@@ -105,7 +105,7 @@ impl Files {
         &self.prefetch
     }
 
-    pub fn recent_names(&self) -> &RecentNames {
+    pub(crate) fn recent_names(&self) -> &RecentNames {
         &self.recent_names
     }
 
@@ -115,7 +115,7 @@ impl Files {
 
     /// Wait until a write-back of this many bytes fits into [`WRITE_BACK_BYTES_MAX`]. Keep the permit until the
     /// write-back has ended.
-    pub async fn admit_write_back(&self, bytes: u32) -> Result<SemaphorePermit<'_>, AcquireError> {
+    pub(crate) async fn admit_write_back(&self, bytes: u32) -> Result<SemaphorePermit<'_>, AcquireError> {
         self.write_back_bytes.acquire_many(bytes).await
     }
 }

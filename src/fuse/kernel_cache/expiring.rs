@@ -43,7 +43,7 @@ impl<K: Hash + Eq, V> Expiring<K, V> {
         self.get_at(key, Instant::now())
     }
 
-    pub fn get_at(&self, key: &K, now: Instant) -> Option<&V> {
+    pub(crate) fn get_at(&self, key: &K, now: Instant) -> Option<&V> {
         self.entries.get(key).filter(|(_, until)| *until > now).map(|(value, _)| value)
     }
 

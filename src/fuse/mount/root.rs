@@ -52,7 +52,7 @@ impl Root {
     }
 
     /// The kernel has opened the root with this handle, while `ino` was the root.
-    pub fn note_open(&self, handle: u64, ino: Ino) {
+    pub(crate) fn note_open(&self, handle: u64, ino: Ino) {
         self.opened.lock().insert(handle, ino);
     }
 

@@ -48,7 +48,7 @@ impl UnusedSegments {
 
 impl Shared {
     /// Remove those unused segments that hold no live body, and no truncation that is still needed.
-    pub fn remove_segments(&self, unused: UnusedSegments) -> Result<(), StorageError> {
+    pub(crate) fn remove_segments(&self, unused: UnusedSegments) -> Result<(), StorageError> {
         let mut detached = self.detach_segments(unused).into_iter();
         while let Some(segment) = detached.next() {
             if let Err(error) = self.remove_segment(&segment) {

@@ -176,21 +176,21 @@ impl Index {
     }
 
     /// Store the position of a body. A previous body with this index becomes dead.
-    pub fn set_body(&mut self, index: u64, body: BodyPosition) {
+    pub(crate) fn set_body(&mut self, index: u64, body: BodyPosition) {
         self.discard_body(index);
         self.count_in_segment(body.position, 1);
         self.bodies.insert(index, body);
     }
 
     /// Remove a body, and add it to the list of dead bodies.
-    pub fn discard_body(&mut self, index: u64) {
+    pub(crate) fn discard_body(&mut self, index: u64) {
         if let Some(old) = self.take_body(index) {
             self.add_dead(old);
         }
     }
 
     /// Remove a body without adding it to the list of dead bodies. The caller frees the space at the returned position.
-    pub fn take_body(&mut self, index: u64) -> Option<Position> {
+    pub(crate) fn take_body(&mut self, index: u64) -> Option<Position> {
         let old = self.bodies.remove(&index)?;
         self.count_in_segment(old.position, -1);
         Some(old.position)
@@ -215,7 +215,7 @@ impl Index {
     }
 
     /// Fill in the position of an entry that the writer has written. The entry may have been purged in the meantime.
-    pub fn set_entry_position(&mut self, index: u64, position: Position) {
+    pub(crate) fn set_entry_position(&mut self, index: u64, position: Position) {
         if index >= self.first {
             let Some(slot) = self.slots.get_mut((index - self.first) as usize) else { return };
             // Usually the previous position is unwritten, and `add_dead` ignores it. But if the writer has written the
@@ -238,7 +238,7 @@ impl Index {
 
     /// The first segment that holds an entry of the log; `None` if no entry is written yet. That need not be the
     /// segment of the first slot: if the first entry was damaged, its intact copy was appended behind later entries.
-    pub fn first_segment(&self) -> Option<u32> {
+    pub(crate) fn first_segment(&self) -> Option<u32> {
         self.slots.iter().filter(|slot| slot.position.is_written()).map(|slot| slot.position.segment).min()
     }
 

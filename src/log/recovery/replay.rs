@@ -60,7 +60,12 @@ impl Replay {
     /// Lost entries may still be replaced, so such damage is only remembered. But nothing can replace a *control
     /// record*, such as a vote or a truncation, so its loss is an error. Each header counts the control records so far,
     /// and a gap held none if that number is the same on both sides of the gap.
-    pub fn check_corrupt_gaps(&mut self, segment: &Segment, scan: &Scan, gaps: &[Gap]) -> Result<(), StorageError> {
+    pub(crate) fn check_corrupt_gaps(
+        &mut self,
+        segment: &Segment,
+        scan: &Scan,
+        gaps: &[Gap],
+    ) -> Result<(), StorageError> {
         for gap in gaps {
             let record_before = scan.records[..gap.records_before].last();
             let controls_before_gap = record_before.map_or(0, |record| record.header.controls);
@@ -158,7 +163,7 @@ impl Replay {
     }
 
     /// Add an entry from another node, which is not written here yet.
-    pub fn add_fetched(&mut self, entry: &Entry) {
+    pub(crate) fn add_fetched(&mut self, entry: &Entry) {
         tracing::warn!(index = entry.id.index, "the record of an entry is damaged; fetched a copy from another node");
         self.entries.insert(entry.id.index, LocatedEntry { id: entry.id, position: Position::unwritten(entry) });
     }
@@ -193,7 +198,7 @@ impl Replay {
 
     /// If entries are missing, move the purge point in `recorded` up to the snapshot that covers them, and return this
     /// new purge point. An error if no snapshot does.
-    pub fn purge_missing(
+    pub(crate) fn purge_missing(
         &self,
         disk: &dyn Disk,
         recorded: &mut RecordedState,
@@ -209,7 +214,7 @@ impl Replay {
 
     /// Build the index of the entries after a snapshot, up to the first missing entry. `snapshot` is the last entry
     /// that the snapshot covers.
-    pub fn into_salvaged_index(self, snapshot: Option<EntryId>) -> SalvagedIndex {
+    pub(crate) fn into_salvaged_index(self, snapshot: Option<EntryId>) -> SalvagedIndex {
         let mut recorded = RecordedState { purged: snapshot, last: snapshot, ..RecordedState::default() };
 
         // If the log has another entry at the snapshot's index, its later entries do not continue the snapshot.
@@ -249,7 +254,7 @@ impl Replay {
 
     /// Build the index for the purge point and the last entry in `recorded`. Purged entries keep only their bodies.
     /// Entries after that last entry, such as the unusable ones of a salvaged log, are left out.
-    pub fn into_index(self, recorded: &RecordedState) -> Index {
+    pub(crate) fn into_index(self, recorded: &RecordedState) -> Index {
         let mut index = Index::default();
         let first = index_after(recorded.purged);
         let next = index_after(recorded.last);

@@ -86,7 +86,7 @@ pub struct Tail {
 
 impl Tail {
     /// The tail of a new segment, which holds only its State record. That record ends at `end`.
-    pub fn of_new_segment(segment: Arc<Segment>, end: u64, recorded: RecordedState) -> Tail {
+    pub(crate) fn of_new_segment(segment: Arc<Segment>, end: u64, recorded: RecordedState) -> Tail {
         Tail { segment, end, proven: end, controls: 1, rows: Vec::new(), recorded }
     }
 }

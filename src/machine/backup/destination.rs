@@ -95,7 +95,7 @@ impl ArchiveTarget {
 
     /// Like [`Self::keep`], but a file gets its name only if it passes `check`, which is called with its temporary
     /// path.
-    pub fn keep_if(self, check: impl FnOnce(&Path) -> ExitResult) -> ExitResult {
+    pub(crate) fn keep_if(self, check: impl FnOnce(&Path) -> ExitResult) -> ExitResult {
         let ArchiveTarget::File(mut unfinished) = self else { return Ok(()) };
         unfinished.reopen_for_reading()?;
         check(&unfinished.temporary)?;

@@ -197,7 +197,7 @@ impl ClusterDir {
         self.dir.join(format!("node-{node}.log"))
     }
 
-    pub fn mount_log(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn mount_log(&self, node: NodeId) -> PathBuf {
         self.dir.join(format!("mount-{node}.log"))
     }
 
@@ -211,12 +211,12 @@ impl ClusterDir {
     }
 
     /// The certificate directory of a node; `None` without --tls.
-    pub fn node_keys(&self, node: NodeId) -> Option<PathBuf> {
+    pub(crate) fn node_keys(&self, node: NodeId) -> Option<PathBuf> {
         self.config.tls.then(|| self.all_keys().join(format!("node-{node}")))
     }
 
     /// The certificate directory for mounts and subcommands; `None` without --tls.
-    pub fn client_directory(&self) -> Option<PathBuf> {
+    pub(crate) fn client_directory(&self) -> Option<PathBuf> {
         self.config.tls.then(|| self.all_keys().join("client"))
     }
 
@@ -230,7 +230,7 @@ impl ClusterDir {
     }
 
     /// With --tls, create the CA, and the certificates of all nodes and of the clients.
-    pub fn make_keys(&self) -> ExitResult {
+    pub(crate) fn make_keys(&self) -> ExitResult {
         let Some(client) = self.client_directory() else { return Ok(()) };
         let authority = self.all_keys().join("authority");
         create_authority(&authority)?;

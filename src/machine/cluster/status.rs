@@ -132,6 +132,6 @@ pub fn mount_server(cluster: &ClusterDir, path: &Path) -> Option<Daemon> {
 
 /// Whether there is a keelfs mount at this path that does not belong to this cluster. A dead mount has no process that
 /// would show its cluster, and counts as this cluster's own.
-pub fn is_foreign_mount(cluster: &ClusterDir, path: &Path) -> bool {
+pub(crate) fn is_foreign_mount(cluster: &ClusterDir, path: &Path) -> bool {
     is_mounted_without_own_process(cluster, path) && probe::health(path) != Health::Dead
 }

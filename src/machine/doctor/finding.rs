@@ -55,7 +55,7 @@ impl Check {
     }
 
     /// A good finding if `is_good`, and otherwise a bad one that asks for `change`.
-    pub fn good_if(self, is_good: bool, found: String, change: &str) -> Finding {
+    pub(crate) fn good_if(self, is_good: bool, found: String, change: &str) -> Finding {
         if is_good { self.good(found) } else { self.bad(found, change) }
     }
 

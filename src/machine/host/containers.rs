@@ -10,11 +10,11 @@ use keelfs_base::durable;
 use std::path::Path;
 
 /// The mount option with which a lost lock or change looks like something that programs already cope with: a crash.
-pub const OPTION: &str = "restart";
+pub(crate) const OPTION: &str = "restart";
 /// The shell command that prepares a machine for containers, if the machine is already set up.
-pub const PREPARING_COMMAND: &str = "keelfs setup --containers && keelfs remount";
+pub(crate) const PREPARING_COMMAND: &str = "keelfs setup --containers && keelfs remount";
 /// The file with the listed units. It exists only on a machine that was prepared for containers.
-pub const LIST: &str = "/etc/keelfs/containers";
+pub(crate) const LIST: &str = "/etc/keelfs/containers";
 const DEFAULT_LIST: &str = "\
 # These units start after the mount of keelfs, and stop before it. They need not be installed.
 # After a change: systemctl daemon-reload
@@ -39,7 +39,7 @@ const LOGINS: &str = "console-getty container-getty dropbear getty serial-getty 
 const KEELFS: &str = "keelfs keelfs-remount keelfs-shutdown";
 
 /// Whether this service is an engine, holds logins, or is a part of keelfs.
-pub fn must_keep_running(service: &str) -> bool {
+pub(crate) fn must_keep_running(service: &str) -> bool {
     let name = service.trim_end_matches(".service");
     // An instance such as `getty@tty1` counts as `getty`.
     let stem = name.split_once('@').map_or(name, |(stem, _)| stem);
@@ -47,7 +47,7 @@ pub fn must_keep_running(service: &str) -> bool {
 }
 
 /// Whether this machine was prepared for containers.
-pub fn are_chosen() -> bool {
+pub(crate) fn are_chosen() -> bool {
     Path::new(LIST).exists()
 }
 
@@ -61,7 +61,7 @@ pub fn hint() -> Option<String> {
 }
 
 /// The options for containers that these comma-separated options lack. The administrator's own choice stays.
-pub fn missing_outage_options(options: &str) -> Vec<&'static str> {
+pub(crate) fn missing_outage_options(options: &str) -> Vec<&'static str> {
     let is_decided = keelfs_fuse::split(options).iter().any(|option| option == OPTION || option == "norestart");
     if is_decided { Vec::new() } else { vec![OPTION] }
 }
@@ -75,12 +75,12 @@ pub fn choose() -> ExitResult {
 }
 
 /// The listed units.
-pub fn units() -> Vec<String> {
+pub(crate) fn units() -> Vec<String> {
     parse(&String::from_utf8_lossy(&std::fs::read(LIST).unwrap_or_default()))
 }
 
 /// The listed units that the administrator has added.
-pub fn added_units() -> Vec<String> {
+pub(crate) fn added_units() -> Vec<String> {
     let defaults = parse(DEFAULT_LIST);
     units().into_iter().filter(|unit| !defaults.contains(unit)).collect()
 }

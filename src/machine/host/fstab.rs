@@ -7,7 +7,7 @@ use keelfs_fuse::table::unescape;
 use keelfs_net::NodeList;
 use std::path::PathBuf;
 
-pub const FSTAB: &str = "/etc/fstab";
+pub(crate) const FSTAB: &str = "/etc/fstab";
 /// A line with the type `fuse` names keelfs by this prefix of its source, as in `keelfs#keel1:/`.
 pub const TYPE_PREFIX: &str = "keelfs#";
 
@@ -70,13 +70,13 @@ pub fn lines() -> Vec<FstabLine> {
 }
 
 /// If `keelfs setup` has made this machine a client of a cluster, the lines that mount that cluster.
-pub fn lines_of_client() -> Vec<FstabLine> {
+pub(crate) fn lines_of_client() -> Vec<FstabLine> {
     let Some(nodes) = nodes_of_client() else { return Vec::new() };
     lines().into_iter().filter(|line| line.names_any(&nodes)).collect()
 }
 
 /// The nodes that `keelfs setup` has listed. `None`: this machine is not a client.
-pub fn nodes_of_client() -> Option<NodeList> {
+pub(crate) fn nodes_of_client() -> Option<NodeList> {
     std::fs::read_to_string(NODES).ok()?.trim().parse().ok()
 }
 

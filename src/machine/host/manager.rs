@@ -8,9 +8,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-pub const NODE_UNIT: &str = "keelfs.service";
+pub(crate) const NODE_UNIT: &str = "keelfs.service";
 /// When the machine shuts down, systemd stops this unit by running `keelfs systemd shutdown`, which ends the mounts.
-pub const SHUTDOWN_UNIT: &str = "keelfs-shutdown.service";
+pub(crate) const SHUTDOWN_UNIT: &str = "keelfs-shutdown.service";
 /// A reload runs all generators, and systemd allows them 90 seconds.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -19,7 +19,7 @@ pub fn has_systemd() -> bool {
 }
 
 /// Whether systemd runs, and the service of the node is installed: by the package, or by hand below `/etc`.
-pub fn has_node_unit() -> bool {
+pub(crate) fn has_node_unit() -> bool {
     has_systemd() && [SERVICE, "/etc/systemd/system/keelfs.service"].iter().any(|unit| Path::new(unit).exists())
 }
 
@@ -47,17 +47,17 @@ pub fn disable(timer: &str) -> ExitResult {
     programs::run(Command::new("systemctl").args(["--quiet", "disable", "--now", timer]), RELOAD_TIMEOUT).map(drop)
 }
 
-pub fn node_property(name: &str) -> ExitResult<String> {
+pub(crate) fn node_property(name: &str) -> ExitResult<String> {
     property(NODE_UNIT, name)
 }
 
-pub fn property(unit: &str, name: &str) -> ExitResult<String> {
+pub(crate) fn property(unit: &str, name: &str) -> ExitResult<String> {
     run("systemctl", &["show", "--value", &format!("--property={name}"), unit])
 }
 
 /// The shell command with which a user can start a unit now and at each boot. `file_state` is the unit's property
 /// `UnitFileState`.
-pub fn enabling_command(unit: &str, file_state: &str) -> String {
+pub(crate) fn enabling_command(unit: &str, file_state: &str) -> String {
     let enable = format!("systemctl enable --now {unit}");
     match file_state {
         "masked" => format!("systemctl unmask {unit} && {enable}"),
@@ -67,33 +67,33 @@ pub fn enabling_command(unit: &str, file_state: &str) -> String {
 }
 
 /// The name of the unit for a mount point, such as `srv-shared.mount` for `/srv/shared`.
-pub fn mount_unit(target: &Path) -> ExitResult<String> {
+pub(crate) fn mount_unit(target: &Path) -> ExitResult<String> {
     run("systemd-escape", &["--path", "--suffix=mount", "--", &target.to_string_lossy()])
 }
 
 /// The name of the unit that waits until the mount at `point` has a majority.
-pub fn await_unit(point: &Path) -> ExitResult<String> {
+pub(crate) fn await_unit(point: &Path) -> ExitResult<String> {
     run("systemd-escape", &["--path", "--template=keelfs-await@.service", "--", &point.to_string_lossy()])
 }
 
 /// Tells systemd to mount a line of fstab, without waiting.
-pub fn begin_mount(target: &Path) -> ExitResult {
+pub(crate) fn begin_mount(target: &Path) -> ExitResult {
     run("systemctl", &["start", "--no-block", "--", &mount_unit(target)?]).map(drop)
 }
 
 /// Asks the running node to start its mount again. The node uses the options that it has read at its own start.
-pub fn begin_mount_of_node() -> ExitResult {
+pub(crate) fn begin_mount_of_node() -> ExitResult {
     run("systemctl", &["kill", "--kill-who=main", "--signal=USR1", "--", NODE_UNIT]).map(drop)
 }
 
-pub fn is_shutting_down() -> ExitResult<bool> {
+pub(crate) fn is_shutting_down() -> ExitResult<bool> {
     Ok(run("systemctl", &["show", "--value", "--property=SystemState"])? == "stopping")
 }
 
 /// Whether systemd is stopping a unit other than [`SHUTDOWN_UNIT`]. That unit is itself being stopped while its command
 /// calls this function. Units that are ordered to stop after it do not count either: their jobs have the state
 /// `waiting`.
-pub fn is_stopping_others() -> ExitResult<bool> {
+pub(crate) fn is_stopping_others() -> ExitResult<bool> {
     let jobs = run("systemctl", &["list-jobs", "--no-legend", "--full"])?;
     Ok(jobs.lines().any(|job| {
         let fields: Vec<_> = job.split_whitespace().collect();
@@ -102,7 +102,7 @@ pub fn is_stopping_others() -> ExitResult<bool> {
 }
 
 /// The process id of the node's service. `None`: the node does not run.
-pub fn node_process() -> ExitResult<Option<u32>> {
+pub(crate) fn node_process() -> ExitResult<Option<u32>> {
     let pid = node_property("MainPID")?;
     // systemd shows 0 for a service without a process.
     Ok(pid.parse().ok().filter(|pid| *pid != 0))

@@ -11,15 +11,15 @@
 //! A mount may be dead, or wait for its cluster without a limit. So the facts come from `/proc` and from configuration
 //! files, and not from requests to a mount.
 
-pub mod computer;
+pub(crate) mod computer;
 pub mod containers;
-pub mod engines;
+pub(crate) mod engines;
 pub mod export;
 pub mod fstab;
 pub mod manager;
 pub mod mount_table;
-pub mod mount_users;
+pub(crate) mod mount_users;
 pub mod mounts;
-pub mod swarm;
-pub mod units;
-pub mod workloads;
+pub(crate) mod swarm;
+pub(crate) mod units;
+pub(crate) mod workloads;

@@ -46,7 +46,7 @@ impl MountTable {
     }
 
     /// How this namespace shows the local directory on which the host has mounted `device`. `None`: it does not.
-    pub fn local_view(&self, device: Device) -> Option<LocalView> {
+    pub(crate) fn local_view(&self, device: Device) -> Option<LocalView> {
         let host = MountTable::own();
         let of_host = host.0.iter().filter(|mount| mount.device == device);
         let view = of_host.filter_map(|mount| self.view_under(mount, &host)).max()?;
@@ -83,7 +83,7 @@ impl MountTable {
     /// Whether this namespace would still have the file system of one of the mounts `of_host` after the host has
     /// unmounted them all. That is so for the volume of a container. It is not so for a service with `PrivateTmp=`,
     /// whose mounts are copies that the kernel unmounts together with the host's.
-    pub fn would_keep(&self, of_host: &[MountInfo]) -> bool {
+    pub(crate) fn would_keep(&self, of_host: &[MountInfo]) -> bool {
         let is_affected = |entry: &MountInfo| of_host.iter().any(|original| original.device == entry.device);
         self.0.iter().any(|entry| is_affected(entry) && !self.follows_host(entry, of_host))
     }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 /// `keelfs remount`, which unmounts these mounts and mounts them again, holds a lock on this file while it runs.
-pub const REMOUNT_LOCK: &str = "/run/keelfs-remount.lock";
+pub(crate) const REMOUNT_LOCK: &str = "/run/keelfs-remount.lock";
 
 /// Whether `keelfs remount` runs now.
 pub fn is_remounting() -> bool {
@@ -30,7 +30,7 @@ pub fn is_remounting() -> bool {
 }
 
 /// The mount point of the node. `None`: this machine has no node that belongs to a cluster, or the node mounts nothing.
-pub fn of_node() -> Option<PathBuf> {
+pub(crate) fn of_node() -> Option<PathBuf> {
     let data = data_of_node();
     let is_member = DataDirectory::exists(&data) && !DataDirectory::is_removed(&data);
     settings::path_of_package("mount").filter(|_| is_member)
@@ -51,7 +51,7 @@ pub fn data_of_node() -> PathBuf {
 
 /// The cluster of this machine's node. This is also called while the machine shuts down, which a mistake in an
 /// unrelated setting must not disturb. So it reads only the settings `data` and `tls`.
-pub fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
+pub(crate) fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
     let own = DataDirectory::read_identity(&data_of_node())?;
     // The package's settings name a certificate directory even on machines without a certificate, so check for the key.
     let keys = settings::path_of_package("tls").filter(|keys| keys.join("key.pem").exists());
@@ -65,7 +65,7 @@ pub fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
 
 /// The cluster of a line of fstab. If the line has no option `tls=`, `own_keys` is called with the line's nodes, and
 /// returns this machine's certificate directory for them, if there is one.
-pub fn cluster_of(
+pub(crate) fn cluster_of(
     line: &FstabLine,
     own_keys: impl Fn(&NodeList) -> Option<PathBuf>,
     timeout: Duration,

@@ -34,7 +34,7 @@ impl Authority<'_> {
     }
 
     /// The first of `key-1`, `key-2`, … that names no certificate in this directory or in the cluster's `ledger`.
-    pub fn unused_name(&self, ledger: &Ledger) -> String {
+    pub(crate) fn unused_name(&self, ledger: &Ledger) -> String {
         let is_unused = |name: &String| {
             let is_recorded = self.directory().join(INVITED).join(name).exists();
             !is_recorded && ledger.invited().all(|key| key.invitation.name != *name)

@@ -67,7 +67,7 @@ impl Invitation {
 
     /// Makes the new machine trust all CAs that `keys` trusts. The cluster may have other CAs besides the one that has
     /// issued this invitation.
-    pub fn trust_authorities_of(&mut self, keys: &Keys) {
+    pub(crate) fn trust_authorities_of(&mut self, keys: &Keys) {
         self.files.insert("ca.pem".into(), keys.authorities());
     }
 
@@ -109,7 +109,7 @@ impl Invitation {
     }
 
     /// Writes the files of the certificate directory.
-    pub fn write_keys(&self, directory: &Path) -> ExitResult {
+    pub(crate) fn write_keys(&self, directory: &Path) -> ExitResult {
         let what = || format!("cannot write the certificate to {}", directory.display());
         // Only the known names: an invitation must not choose the paths that root writes.
         for name in FILES {

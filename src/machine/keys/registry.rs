@@ -118,7 +118,7 @@ impl Registry {
     }
 
     /// Whether `counts` holds for more than half of the voters.
-    pub fn is_majority(&self, counts: impl Fn(&AskedNode) -> bool) -> bool {
+    pub(crate) fn is_majority(&self, counts: impl Fn(&AskedNode) -> bool) -> bool {
         let voters = || self.nodes.iter().filter(|node| node.is_voter);
         voters().filter(|node| counts(node)).count() > voters().count() / 2
     }

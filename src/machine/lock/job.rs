@@ -210,7 +210,7 @@ fn pass_from_now_on(signal: Signal) -> Result<()> {
 }
 
 /// Whether this process was started with this signal ignored, as by `nohup`.
-pub fn is_ignored(signal: Signal) -> bool {
+pub(crate) fn is_ignored(signal: Signal) -> bool {
     // SAFETY: all zeros are a valid action, and the call only fills it in.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();

@@ -301,7 +301,7 @@ fn last_line_in_journal(pid: u32) -> ExitResult<String> {
 }
 
 /// Log, at the end of the node's process, that the mount stays.
-pub fn log_remaining(path: &Path) {
+pub(crate) fn log_remaining(path: &Path) {
     if points::found(path) == Found::Ours {
         let path = shell_word(path);
         tracing::info!("{path} stays mounted and uses the other nodes; `keelfs umount {path}` unmounts it");

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// The directory of the records. Each is named after a device, and contains the id of the boot and the mount point.
-pub const RECORDS: &str = "/run/keelfs-mounts";
+pub(crate) const RECORDS: &str = "/run/keelfs-mounts";
 
 /// Leave the record of the mount at this path.
 pub fn record(path: &Path) -> io::Result<()> {
@@ -55,13 +55,13 @@ fn read_record(entry: &fs::DirEntry, boot_line: &str) -> Option<(Device, PathBuf
 }
 
 /// The devices of the mounts that were made at this path during this boot, unless their records have been overwritten.
-pub fn recorded_at(path: &Path) -> BTreeSet<Device> {
+pub(crate) fn recorded_at(path: &Path) -> BTreeSet<Device> {
     records().into_iter().filter(|(_, point)| point == path).map(|(device, _)| device).collect()
 }
 
 /// The devices of the *replaced* mounts: each was unmounted lazily, and a new mount has taken its path, but its process
 /// still runs.
-pub fn replaced_devices() -> BTreeSet<Device> {
+pub(crate) fn replaced_devices() -> BTreeSet<Device> {
     let living = announced_devices();
     let mut records = records();
     records.retain(|device, path| {

@@ -141,7 +141,7 @@ pub fn hidden_by_mount(path: &Path) -> Option<String> {
 
 /// Whether this is a closed directory with nothing mounted on it. The mode 0 is taken as the sign of both: if a mount
 /// covered the directory, the path would show the mode of that mount's root.
-pub fn is_closed(path: &Path) -> bool {
+pub(crate) fn is_closed(path: &Path) -> bool {
     lstat(path).is_ok_and(|found| found.st_mode & 0o777 == 0)
 }
 

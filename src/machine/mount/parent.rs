@@ -48,7 +48,7 @@ impl Parent {
     }
 
     /// Report that there is no mount yet, and that this process continues to try. This is the last report.
-    pub fn stop_waiting(&mut self, why: &str) -> ExitResult {
+    pub(crate) fn stop_waiting(&mut self, why: &str) -> ExitResult {
         self.leave(&MountProgress::Leaving(why.into()))
     }
 

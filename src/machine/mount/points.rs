@@ -102,7 +102,7 @@ pub fn prepare(path: &Path) -> ExitResult<Option<MountPoint>> {
 }
 
 /// Fails unless this user can make FUSE mounts.
-pub fn check_fuse() -> ExitResult {
+pub(crate) fn check_fuse() -> ExitResult {
     if !Path::new(DEVICE).exists() {
         return Err(ExitError::failed(
             "cannot mount: /dev/fuse does not exist. Load it with `modprobe fuse`; a container needs \
@@ -195,12 +195,12 @@ pub fn is_permanent(path: &Path) -> bool {
 }
 
 /// The local directory at this path, even if a keelfs mount covers it.
-pub fn underneath(path: &Path) -> ExitResult<MountPoint> {
+pub(crate) fn underneath(path: &Path) -> ExitResult<MountPoint> {
     if found(path) == Found::Ours { MountPoint::beneath(path) } else { MountPoint::at(path) }
 }
 
 /// Make the directory usable for programs, if nothing is mounted on it.
-pub fn reopen(path: &Path) {
+pub(crate) fn reopen(path: &Path) {
     if found(path) == Found::Nothing
         && path.exists()
         && let Err(why) = MountPoint::at(path).and_then(|point| point.reopen())
@@ -210,7 +210,7 @@ pub fn reopen(path: &Path) {
 }
 
 /// Unmount, and leave the directory as it is.
-pub fn detach(path: &Path, how: Unmount) -> ExitResult {
+pub(crate) fn detach(path: &Path, how: Unmount) -> ExitResult {
     let is_unmounted = try_unmount(path, how).context(|| format!("cannot unmount {}", path.display()))?;
     if is_unmounted { Ok(()) } else { Err(busy(path)) }
 }
@@ -224,7 +224,7 @@ fn busy(path: &Path) -> ExitError {
 }
 
 /// Whether keelfs is mounted at exactly this path, and responds.
-pub fn is_usable(mount: &Path) -> bool {
+pub(crate) fn is_usable(mount: &Path) -> bool {
     let path = absolute(mount);
     path.is_ok_and(|path| found(&path) == Found::Ours && health(&path) == Health::Responds)
 }

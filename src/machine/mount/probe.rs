@@ -40,7 +40,7 @@ pub enum Health {
 
 /// Whether the path is in a mount of keelfs, and can be used. The path must have no symbolic links, because its
 /// ancestors are compared with the mount points in the kernel's table.
-pub fn works(path: &Path) -> bool {
+pub(crate) fn works(path: &Path) -> bool {
     let mount = path.ancestors().find_map(mounted_at).filter(MountEntry::is_ours);
     mount.is_some_and(|mount| health_on(path, mount.device_numbers()) == Health::Responds)
 }
@@ -51,7 +51,7 @@ pub fn health(path: &Path) -> Health {
 }
 
 /// Like [`health`]. If a device is given and the path leads to another one, the result is [`Health::Unreachable`].
-pub fn health_on(path: &Path, device: Option<Device>) -> Health {
+pub(crate) fn health_on(path: &Path, device: Option<Device>) -> Health {
     let request = (path.to_owned(), device);
     let is_only_request = UNANSWERED.lock().insert(request.clone());
     if !is_only_request {

@@ -101,7 +101,7 @@ pub fn missing_mount(directory: &Path) -> Option<PathBuf> {
 
 /// Mounts the file system of the backup directory, if `/etc/fstab` lists it and it is not mounted. That happens if the
 /// file server was down when this machine booted, because systemd tries a line of `/etc/fstab` only once.
-pub fn mount_missing(directory: &Path) -> ExitResult {
+pub(crate) fn mount_missing(directory: &Path) -> ExitResult {
     let Some(point) = missing_mount(directory) else { return Ok(()) };
     // Under systemd, the nightly backup runs as a service, and systemd ends all processes of a service when the service
     // ends. If this ran `mount`, that would include the process of a FUSE mount. `systemctl start MOUNT_POINT` makes

@@ -25,7 +25,7 @@ use uuid::Uuid;
 /// Advice for a network in which the members can reach the new node only once it runs, so that step 1 cannot succeed.
 /// The user must then reserve a node id with `keelfs member add`, and join with that id. In the error message of
 /// [`check_address`], this text follows the word "use".
-pub const RESERVE_FIRST: &str = "a reserved node id: see `keelfs member add --help`";
+pub(crate) const RESERVE_FIRST: &str = "a reserved node id: see `keelfs member add --help`";
 
 /// What a new node will be.
 #[derive(Clone, Copy)]

@@ -5,8 +5,8 @@
 //! this process itself: its runtime, its log, and its protection from signals and the OOM killer.
 
 pub mod children;
-pub mod interruption;
-pub mod oom;
+pub(crate) mod interruption;
+pub(crate) mod oom;
 pub mod programs;
 pub mod runtime;
 pub mod system_log;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// The time limit for a program that only prints information. It is longer than the 25 seconds for which `systemctl`
 /// itself waits for an answer from systemd.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Where programs are searched without the variable `PATH`, which mount(8) does not give to its helpers.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin";
 /// How long a program may take to end after SIGKILL.
@@ -63,7 +63,7 @@ pub fn find(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&search_path()).map(|directory| directory.join(program)).find(|file| file.exists())
 }
 
-pub fn search_path() -> OsString {
+pub(crate) fn search_path() -> OsString {
     std::env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into())
 }
 

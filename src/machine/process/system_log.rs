@@ -200,7 +200,7 @@ impl LogWriter {
 
     /// Whether the lines go to syslog. Then the caller must begin each with a priority such as `<6>`, and leave out
     /// the time, which syslog adds.
-    pub fn is_syslog(&self) -> bool {
+    pub(crate) fn is_syslog(&self) -> bool {
         matches!(self, LogWriter::Syslog)
     }
 }

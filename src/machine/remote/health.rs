@@ -51,7 +51,7 @@ impl Remote {
     }
 
     /// The [overview](Remote::overview), and whether a majority has confirmed a read.
-    pub async fn confirmed_overview(&self) -> ExitResult<(Overview, bool)> {
+    pub(crate) async fn confirmed_overview(&self) -> ExitResult<(Overview, bool)> {
         let roster = self.roster().await?;
         // Looking up the members' names may take a third of the time limit, but gets a minimum of time.
         let lookup_time = LEADER_TIMEOUT.max(self.timeout / 3);

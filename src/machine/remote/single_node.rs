@@ -21,7 +21,7 @@ const REACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Remote {
     /// The members according to the node at this address; none if it does not respond.
-    pub async fn members_at(&self, address: SocketAddr, deadline: Instant) -> BTreeMap<NodeId, SocketAddr> {
+    pub(crate) async fn members_at(&self, address: SocketAddr, deadline: Instant) -> BTreeMap<NodeId, SocketAddr> {
         match self.only(address) {
             Ok(client) => client.members(deadline).await.unwrap_or_default(),
             Err(_) => BTreeMap::new(),
@@ -55,7 +55,7 @@ impl Remote {
     }
 
     /// The first broken invariant in the node's state, if any.
-    pub async fn check_of(&self, address: SocketAddr, deadline: Instant) -> Result<Option<String>, String> {
+    pub(crate) async fn check_of(&self, address: SocketAddr, deadline: Instant) -> Result<Option<String>, String> {
         self.only(address)?.check(deadline).await.map_err(|why| format!("its invariants were not checked: {why}"))
     }
 

@@ -17,9 +17,9 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
 /// The unit file of the node's service, as the package installs it.
-pub const SERVICE: &str = "/usr/lib/systemd/system/keelfs.service";
+pub(crate) const SERVICE: &str = "/usr/lib/systemd/system/keelfs.service";
 /// The file that lists the nodes, in the syntax of `--node`, on a machine that `keelfs setup` has made a client.
-pub const NODES: &str = "/etc/keelfs/nodes";
+pub(crate) const NODES: &str = "/etc/keelfs/nodes";
 
 /// Where this machine's node has its data and its settings. The node need not exist.
 pub struct Local {
@@ -104,7 +104,7 @@ impl Local {
     }
 
     /// The settings and their file, unless a flag has named another data directory.
-    pub fn settings_of_node(&self) -> Option<(&Path, &Settings)> {
+    pub(crate) fn settings_of_node(&self) -> Option<(&Path, &Settings)> {
         let (file, settings) = self.settings.as_ref()?;
         is_same(&settings.data, &self.data).then_some((file, settings))
     }

@@ -54,7 +54,7 @@ pub fn with_value(text: &str, key: &str, value: &toml::Value) -> String {
 
 /// Reads one path, such as `data`, from [`SETTINGS`]. This is for the systemd generator, which runs before the network
 /// is up. It cannot load all settings, because that would resolve the host names in them.
-pub fn path_of_package(key: &str) -> Option<PathBuf> {
+pub(crate) fn path_of_package(key: &str) -> Option<PathBuf> {
     let settings: toml::Table = read(Path::new(SETTINGS)).ok()?.parse().ok()?;
     settings.get(key)?.as_str().map(PathBuf::from)
 }

@@ -12,7 +12,7 @@ use keelfs_node::DataDirectory;
 use std::path::Path;
 
 /// The remedy for a machine that no longer knows its cluster.
-pub const WITH_INVITATION: &str = "run `keelfs setup --rejoin --invitation -`, and paste an invitation from the machine \
+pub(crate) const WITH_INVITATION: &str = "run `keelfs setup --rejoin --invitation -`, and paste an invitation from the machine \
                                    with the CA";
 
 /// A new node can join only a cluster that still has a majority.
@@ -27,7 +27,7 @@ pub fn explain(error: ExitError, config: Option<&Path>, data: &Path, keys: Optio
 }
 
 /// Like [`explain`], for the node that the settings of the package describe.
-pub fn explain_for_package(error: ExitError, data: &Path) -> ExitError {
+pub(crate) fn explain_for_package(error: ExitError, data: &Path) -> ExitError {
     with_remedy(error, data, of_package(data))
 }
 
@@ -49,7 +49,7 @@ fn is_excluded(identity: &DataDirectory) -> bool {
 }
 
 /// The remedy on a machine with the package. Setup needs an invitation only if the node knows no other member.
-pub fn of_package(data: &Path) -> String {
+pub(crate) fn of_package(data: &Path) -> String {
     match DataDirectory::read_identity(data) {
         Ok(identity) if identity.members.len() > 1 => "run `keelfs setup --rejoin`".into(),
         _ => WITH_INVITATION.into(),

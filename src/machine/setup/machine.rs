@@ -145,7 +145,7 @@ impl Machine {
     }
 
     /// The mount options that the administrator wants: by name in `-o`, or through `--containers`.
-    pub fn asked_options(&self, choices: &Choices) -> Vec<String> {
+    pub(crate) fn asked_options(&self, choices: &Choices) -> Vec<String> {
         let mut asked = choices.options.clone();
         if self.containers {
             asked.extend(options::addable(&choices.options, &[containers::OPTION.into()]));
@@ -185,7 +185,7 @@ impl Machine {
         }
     }
 
-    pub fn has_new_options(&self) -> bool {
+    pub(crate) fn has_new_options(&self) -> bool {
         self.changes.iter().any(|(key, _)| *key == "options")
     }
 
@@ -258,7 +258,7 @@ impl Machine {
         Local { data: self.data.clone(), settings: Some((SETTINGS.into(), settings)) }
     }
 
-    pub fn is_client() -> bool {
+    pub(crate) fn is_client() -> bool {
         Path::new(NODES).exists()
     }
 

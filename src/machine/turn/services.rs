@@ -39,7 +39,7 @@ pub enum Fault {
 
 /// The services of this machine that start after its mounts and should run, but are still starting, or have failed.
 /// The mounts of fstab count as services.
-pub fn units_down() -> ExitResult<Vec<String>> {
+pub(crate) fn units_down() -> ExitResult<Vec<String>> {
     if !manager::has_systemd() {
         return Ok(Vec::new());
     }

@@ -100,7 +100,7 @@ pub fn parts_of(label: &str) -> (String, String) {
 }
 
 /// Mounts that run an older release than the newest node. An upgrade of a machine does not replace its running mounts.
-pub fn old_mounts(clients: &[ClientReport], nodes: &[NodeReport]) -> Option<Problem> {
+pub(crate) fn old_mounts(clients: &[ClientReport], nodes: &[NodeReport]) -> Option<Problem> {
     let newest = nodes.iter().filter_map(|node| Release::parse(node.version.as_deref()?)).max()?;
     // A release without numbers at its start, such as `UNREPORTED_RELEASE`, counts as old.
     let is_old_release = |release: &str| Release::parse(release).is_none_or(|release| release < newest);

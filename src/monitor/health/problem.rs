@@ -84,7 +84,7 @@ impl Problem {
     }
 
     /// The problem as one line. `label` may give a better name for its node than `node 3`.
-    pub fn with_label(&self, label: impl Fn(NodeId) -> Option<String>) -> String {
+    pub(crate) fn with_label(&self, label: impl Fn(NodeId) -> Option<String>) -> String {
         match self.node.and_then(label) {
             Some(label) => format!("{label}: {}; {}", self.what, self.advice),
             None => self.to_string(),

@@ -50,7 +50,7 @@ impl Writer<'_> {
     }
 
     /// A gauge that has a value only if this process knows it.
-    pub fn gauge_if_known(&mut self, name: &str, help: &str, value: Option<u64>) -> Result {
+    pub(crate) fn gauge_if_known(&mut self, name: &str, help: &str, value: Option<u64>) -> Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
         if let Some(value) = value {
             metric.encode_gauge(&value)?;

@@ -11,7 +11,7 @@ use keelfs_log::is_full;
 
 impl DataDirectory {
     /// Increment the number of starts, and return it. It is durable on return.
-    pub fn count_start(&self) -> Result<u64, ExitError> {
+    pub(crate) fn count_start(&self) -> Result<u64, ExitError> {
         self.sync_parent();
         let file = self.path.join(INCARNATION);
         let next = self.next_start()?;

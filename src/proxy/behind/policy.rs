@@ -160,7 +160,7 @@ impl Policy {
     }
 
     /// Count a change that was queued. It lengthens the streak, and earns credit.
-    pub fn count_queued_change(&mut self, now: Instant) {
+    pub(crate) fn count_queued_change(&mut self, now: Instant) {
         let gap = self.gap_since_last_change(now);
         let streak_before = if gap > IDLE_TIME { 0 } else { self.streak };
         self.streak = STREAK.min(streak_before + 1);
@@ -169,7 +169,7 @@ impl Policy {
     }
 
     /// Count a change that was not queued. It earns credit too, but ends the streak unless it could have been queued.
-    pub fn count_synchronous_change(&mut self, reason: Reason, now: Instant) {
+    pub(crate) fn count_synchronous_change(&mut self, reason: Reason, now: Instant) {
         let could_be_queued = reason == Reason::Idle;
         if could_be_queued {
             self.count_queued_change(now);
@@ -197,7 +197,7 @@ impl Policy {
     }
 
     /// Subtract credit for an `fsync` or a similar call, which waits for the cluster in spite of any grant.
-    pub fn charge_for_sync(&mut self, now: Instant) {
+    pub(crate) fn charge_for_sync(&mut self, now: Instant) {
         self.bursts.spoil(now);
         if self.has_changed_since_sync {
             self.credit = self.credit.saturating_sub(SYNC_COST);
@@ -206,27 +206,27 @@ impl Policy {
     }
 
     /// A call has just waited `time` for the cluster. The program has not chosen that gap, so it uses up no credit.
-    pub fn exclude_wait(&mut self, time: Duration, now: Instant) {
+    pub(crate) fn exclude_wait(&mut self, time: Duration, now: Instant) {
         self.bursts.extend_by_wait(time, now);
         let move_forward = |last: Instant| now.min(last + time);
         self.last_active = self.last_active.map(move_forward);
         self.last_busy = self.last_busy.map(move_forward);
     }
 
-    pub fn reset_streak(&mut self) {
+    pub(crate) fn reset_streak(&mut self) {
         self.streak = 0;
     }
 
     /// Let the latest suspension begin again, with its whole length. This is for the end of a recalled delegation,
     /// because the other client can go on only then.
-    pub fn restart_suspension(&mut self, now: Instant) {
+    pub(crate) fn restart_suspension(&mut self, now: Instant) {
         if let Some(suspension) = &mut self.suspension {
             suspension.start = now;
         }
     }
 
     /// Decide about a grant of these inodes, which a change needs. If the client is idle, this may begin a burst.
-    pub fn decide_grant(&mut self, inodes: &[Ino], now: Instant) -> Decision {
+    pub(crate) fn decide_grant(&mut self, inodes: &[Ino], now: Instant) -> Decision {
         if let Some(suspension) = &self.suspension
             && now < suspension.start + suspension.length
         {
@@ -273,7 +273,7 @@ impl Policy {
     }
 
     /// Suspend borrowing after a recall, and pause the inode that the other client needs, if the cause names one.
-    pub fn suspend(&mut self, cause: Cause, conflict: Conflict, now: Instant) {
+    pub(crate) fn suspend(&mut self, cause: Cause, conflict: Conflict, now: Instant) {
         self.bursts.spoil(now);
         let (length, reason) = match cause {
             Cause::Inode(ino) => {
@@ -291,7 +291,7 @@ impl Policy {
     }
 
     /// Remember a page of a listing, for [`Policy::listed_with`].
-    pub fn remember_page(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
+    pub(crate) fn remember_page(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
         let files = entries.iter().map(|entry| entry.attributes).filter(|found| found.kind != FileKind::Directory);
         // One grant asks for at most `GRANT_INODES_MAX` inodes, so no more files are remembered.
         let inodes = files.map(|found| found.ino).take(GRANT_INODES_MAX).chain([directory]).collect();
@@ -301,7 +301,7 @@ impl Policy {
 
     /// The files that were recently listed together with this file, and their directory: `rm -r` and `chown -R` change
     /// them next. The list is empty if one of them is paused. A listing counts as recent for `PAUSE_MAX`.
-    pub fn listed_with(&self, ino: Ino, now: Instant) -> &[Ino] {
+    pub(crate) fn listed_with(&self, ino: Ino, now: Instant) -> &[Ino] {
         let mut recent = self.pages.iter().take_while(|page| now < page.listed + PAUSE_MAX);
         let Some(page) = recent.find(|page| page.has_file(ino)) else { return &[] };
         let is_shared = page.inodes.iter().any(|listed| self.is_paused(*listed, now));

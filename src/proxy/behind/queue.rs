@@ -131,7 +131,7 @@ impl Queue {
         self.confirmed == self.last
     }
 
-    pub fn has_unsent(&self) -> bool {
+    pub(crate) fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
 
@@ -145,12 +145,12 @@ impl Queue {
     }
 
     /// Whether the unconfirmed changes have enough bytes for a whole request.
-    pub fn fills_request(&self) -> bool {
+    pub(crate) fn fills_request(&self) -> bool {
         self.bytes >= BODY_BYTES_MAX
     }
 
     /// Whether it pays to send the next request while others are in flight.
-    pub fn is_worth_streaming(&self) -> bool {
+    pub(crate) fn is_worth_streaming(&self) -> bool {
         let is_link_fast = self.rate >= STREAM_RATE_MIN;
         is_link_fast && self.has_data_of_large_file()
     }
@@ -171,22 +171,22 @@ impl Queue {
     }
 
     /// Whether an unconfirmed change modifies the tree. Locks and closes do not count.
-    pub fn changes_files(&self) -> bool {
+    pub(crate) fn changes_files(&self) -> bool {
         !self.changed.is_empty()
     }
 
     /// The inodes with unconfirmed changes.
-    pub fn changed_inodes(&self) -> Vec<Ino> {
+    pub(crate) fn changed_inodes(&self) -> Vec<Ino> {
         self.changed.keys().copied().collect()
     }
 
     /// The number of the last unconfirmed entry that changes this inode.
-    pub fn last_entry_changing(&self, ino: Ino) -> Option<u64> {
+    pub(crate) fn last_entry_changing(&self, ino: Ino) -> Option<u64> {
         self.changed.get(&ino).copied()
     }
 
     /// Whether an unconfirmed change may alter any of these bytes.
-    pub fn alters(&self, range: FileRange) -> bool {
+    pub(crate) fn alters(&self, range: FileRange) -> bool {
         // `ReadPassesWrite` is a deliberate bug that the tests must find: only the first byte of a read is checked.
         let end = if bugs::is_enabled(Bug::ReadPassesWrite) { range.offset + 1 } else { range.end() };
         let mut of_file = self.altered.iter().filter(|(_, altered)| altered.file == range.ino);
@@ -202,7 +202,13 @@ impl Queue {
 
     /// Append a change to the last entry, or to a new entry if the last one cannot take it. `altered` is `None` if the
     /// change gives no file a new version.
-    pub fn push_change(&mut self, change: Change, body: Bytes, altered: Option<AlteredBytes>, touched: Vec<Touch>) {
+    pub(crate) fn push_change(
+        &mut self,
+        change: Change,
+        body: Bytes,
+        altered: Option<AlteredBytes>,
+        touched: Vec<Touch>,
+    ) {
         let file = altered.as_ref().map(|altered| altered.file);
         let header_bytes = CHANGE_BYTES + codec::encode("change", &change.command).map_or(0, |encoded| encoded.len());
         let more = Payload { body_bytes: body.len(), bodies: vec![body], touched, changes: 1, header_bytes };
@@ -283,7 +289,7 @@ impl Queue {
 
     /// Give up all entries. They count as confirmed, so that nobody waits for them any more. Returns what the unsent
     /// entries have touched.
-    pub fn discard_all(&mut self) -> Vec<Touch> {
+    pub(crate) fn discard_all(&mut self) -> Vec<Touch> {
         let touched = self.unsent.drain(..).flat_map(|(_, payload)| payload.touched).collect();
         *self = Queue { last: self.last, confirmed: self.last, ..Queue::default() };
         touched

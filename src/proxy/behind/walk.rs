@@ -78,7 +78,7 @@ pub struct Forecast {
 impl Walk {
     /// Follow a program that has listed these entries of a directory. If the program has paused for `IDLE_TIME`, a new
     /// walk begins.
-    pub fn follow_listing(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
+    pub(crate) fn follow_listing(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
         if self.last_active.is_some_and(|last| now > last + IDLE_TIME) {
             self.levels.clear();
         }
@@ -112,7 +112,7 @@ impl Walk {
     }
 
     /// Record that the program has changed an inode. Only listed files count, and each of them only once.
-    pub fn mark_changed(&mut self, ino: Ino, now: Instant) {
+    pub(crate) fn mark_changed(&mut self, ino: Ino, now: Instant) {
         if let Some(level) = self.levels.iter_mut().rfind(|level| level.unchanged.contains(&ino)) {
             level.unchanged.remove(&ino);
             level.own.changed += 1;
@@ -122,7 +122,7 @@ impl Walk {
 
     /// Predict what follows a change that needs the inodes `needed`. `None`: no walk is recognized yet, or the change
     /// is not part of the walk.
-    pub fn forecast(&self, needed: &[Ino]) -> Option<Forecast> {
+    pub(crate) fn forecast(&self, needed: &[Ino]) -> Option<Forecast> {
         // The evidence of a walk is a level whose finished subtrees are mostly changed. Nothing suggests that the
         // program changes anything above the highest such level, so predict only from there down.
         let top = self.levels.iter().position(|level| level.finished_subtrees.are_mostly_changed())?;

@@ -63,7 +63,7 @@ impl Proxy {
     ///
     /// A front end holds the guard while it passes an answer on to the kernel. Otherwise `on_drop` could run just
     /// before the kernel gets the answer, and the kernel would keep an outdated answer.
-    pub fn hold_cache(&self) -> Option<CacheGuard<'_>> {
+    pub(crate) fn hold_cache(&self) -> Option<CacheGuard<'_>> {
         Some(self.shared.cache.get()?.block_invalidations())
     }
 

@@ -27,7 +27,7 @@ struct LastBarrier {
 impl Barrier {
     /// Raise the barrier to `time`, the stamp of this command, if the command sets one. Two commands do: `EndSession`,
     /// which takes the locks of an expired session, and `Barrier`, by which a client asks for one.
-    pub fn raise_for(&self, term: u64, command: &Command, time: ClusterTime) {
+    pub(crate) fn raise_for(&self, term: u64, command: &Command, time: ClusterTime) {
         if matches!(command, Command::EndSession { .. } | Command::Barrier) {
             let mut last = self.0.lock();
             // Commands are stamped concurrently, so an earlier barrier may arrive here after a later one.

@@ -23,7 +23,7 @@ impl Pending {
         }
     }
 
-    pub async fn until_done(&self, request: &Request) {
+    pub(crate) async fn until_done(&self, request: &Request) {
         if let Some(done) = key_of(request).and_then(|key| self.0.lock().get(&key).cloned()) {
             done.cancelled().await;
         }

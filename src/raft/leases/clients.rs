@@ -138,7 +138,7 @@ impl Clients {
     }
 
     /// Whether any client has a lease.
-    pub fn any_has_lease(&self, now: Instant) -> bool {
+    pub(crate) fn any_has_lease(&self, now: Instant) -> bool {
         self.count(now) > 0
     }
 
@@ -176,7 +176,7 @@ impl Clients {
 
     /// Record that the client has dropped what the entries up to `dropped` touch. That counts only as far as the
     /// client was asked to drop, because a truncation of the log may have given later indexes to other entries.
-    pub fn confirm_dropped(&mut self, client: u64, dropped: u64, now: Instant) {
+    pub(crate) fn confirm_dropped(&mut self, client: u64, dropped: u64, now: Instant) {
         self.remove_ended(now);
         if let Some(lease) = self.leases.get_mut(&client) {
             lease.dropped = lease.dropped.max(dropped.min(lease.sent));

@@ -82,7 +82,7 @@ impl Holders {
     }
 
     /// Record that the holder has heard the entries up to `heard`. Its lease stays as it is.
-    pub fn record_heard(&mut self, id: HolderId, heard: u64) {
+    pub(crate) fn record_heard(&mut self, id: HolderId, heard: u64) {
         if let Some(holder) = self.holders.get_mut(&id) {
             holder.heard = holder.heard.max(heard);
         }
@@ -94,7 +94,7 @@ impl Holders {
 
     /// The last entry up to `committed` that all holders have heard. As a side effect, the holders that have not heard
     /// `committed` are marked as late, and the others as not late.
-    pub fn heard_by_all(&mut self, committed: u64, now: Instant) -> u64 {
+    pub(crate) fn heard_by_all(&mut self, committed: u64, now: Instant) -> u64 {
         let mut heard = committed;
         for holder in self.holders.values_mut().filter(|holder| holder.until > now) {
             heard = heard.min(holder.heard);

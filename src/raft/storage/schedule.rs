@@ -27,7 +27,7 @@ pub struct Schedule {
 
 impl Schedule {
     /// Whether to begin a snapshot at the cluster time `now`. It has been due for `waited`, by the monotonic clock.
-    pub fn may_begin(self, now: ClusterTime, waited: Duration) -> bool {
+    pub(crate) fn may_begin(self, now: ClusterTime, waited: Duration) -> bool {
         let slot = Duration::from_secs(self.inodes / INODES_PER_SECOND);
         // The wait may begin in the middle of a slot. So it takes one slot for each member, and one more, until all
         // followers have had a whole slot. The leader begins then, and so does a follower that has missed its slot

@@ -56,7 +56,7 @@ impl Locks {
     }
 
     /// The waiting requests of a session, by inode.
-    pub fn waits_of(&self, session: SessionId) -> impl Iterator<Item = LockWait> + '_ {
+    pub(crate) fn waits_of(&self, session: SessionId) -> impl Iterator<Item = LockWait> + '_ {
         // The index `waits` has a pair of an owner and an inode for each wait, sorted by the owner's session first.
         // `Posix(0)` sorts before all other owners, so the pairs of this session begin at `lowest_key`.
         let lowest_key = (Claimant { session, owner: LockOwner::Posix(0) }, Ino(0));
@@ -69,7 +69,7 @@ impl Locks {
     }
 
     /// The inodes on which a session holds a lock or waits for one.
-    pub fn inodes_of(&self, session: SessionId) -> impl Iterator<Item = Ino> + '_ {
+    pub(crate) fn inodes_of(&self, session: SessionId) -> impl Iterator<Item = Ino> + '_ {
         self.sessions.range((session, Ino(0))..=(session, Ino(u64::MAX))).map(|(_, ino)| *ino)
     }
 

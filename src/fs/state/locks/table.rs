@@ -43,7 +43,7 @@ impl Locks {
 
     /// Let later exclusive grants get at least this index as their token. From format 6 on, the state calls
     /// this before the command of each entry, so a token is usually the index of the entry that grants the lock.
-    pub fn raise_tokens(&mut self, index: LogIndex) {
+    pub(crate) fn raise_tokens(&mut self, index: LogIndex) {
         self.next_token = self.next_token.max(index.0);
     }
 

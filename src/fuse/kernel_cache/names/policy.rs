@@ -39,7 +39,7 @@ pub struct Policy {
 
 impl Policy {
     /// Record a lookup. Returns whether its result should be cached.
-    pub fn note_lookup(&mut self, name: &CachedName, now: Instant) -> bool {
+    pub(crate) fn note_lookup(&mut self, name: &CachedName, now: Instant) -> bool {
         let CachedName { at, found } = name;
         let hash = xxh3_64_with_seed(at.name.as_bytes(), at.parent.0);
         let is_reused = self.looked_up.get_at(&hash, now).is_some();
@@ -63,18 +63,18 @@ impl Policy {
         self.contended.get_at(&directory, now).is_some()
     }
 
-    pub fn mark_changed_by_other(&mut self, ino: Ino, now: Instant) {
+    pub(crate) fn mark_changed_by_other(&mut self, ino: Ino, now: Instant) {
         self.changed_by_others.insert(ino, (), now + QUIET_TIME);
     }
 
     /// Cache no name in this directory for [`CONTENDED_TIME`].
-    pub fn mark_contended(&mut self, directory: Ino, now: Instant) {
+    pub(crate) fn mark_contended(&mut self, directory: Ino, now: Instant) {
         self.contended.insert(directory, (), now + CONTENDED_TIME);
     }
 
     /// Record that a change, or a request of the kernel, has been waiting for a name from `begun` until `now`. A second
     /// wait within [`PAUSE_TIME`] after the first pauses all caching. Waits that overlap count as one.
-    pub fn count_wait(&mut self, begun: Instant, now: Instant) {
+    pub(crate) fn count_wait(&mut self, begun: Instant, now: Instant) {
         let is_second_wait = self.last_wait_end.is_some_and(|last_end| {
             let overlaps_last = begun <= last_end;
             !overlaps_last && begun < last_end + PAUSE_TIME

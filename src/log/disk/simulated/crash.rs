@@ -25,7 +25,7 @@ pub enum Survival {
 
 impl DiskState {
     /// The disk that the next process finds: the durable state, and those unsynced changes that `survival` selects.
-    pub fn after_crash(&self, survival: Survival) -> DiskState {
+    pub(crate) fn after_crash(&self, survival: Survival) -> DiskState {
         // Begin with what is durable, and apply the surviving changes to it. Changes of names go into `next`. Changes
         // of contents go into `inodes`, which joins `next` only at the end, when it is known which files have a name.
         // `fired` counts the injected faults of all processes on this disk, so it is carried over.

@@ -118,7 +118,8 @@ impl SimulatedDisk {
     /// Make the blocks of this range unreadable: reads fail with EIO. So do writes to a part of such a block, because
     /// Linux would have to read the rest; a write to the whole block makes it readable again. False if there is no such
     /// file.
-    pub fn make_unreadable(&self, name: &str, offset: u64, bytes: u64) -> bool {
+    #[cfg(test)]
+    pub(crate) fn make_unreadable(&self, name: &str, offset: u64, bytes: u64) -> bool {
         self.with_inode(name, |inode| {
             inode.unreadable.extend(blocks(offset, bytes));
             true
@@ -149,7 +150,8 @@ impl SimulatedDisk {
     }
 
     /// Number of unsynced changes, where each sector of a write counts. Each may survive a crash without the others.
-    pub fn unsynced_pieces(&self) -> u32 {
+    #[cfg(test)]
+    pub(crate) fn unsynced_pieces(&self) -> u32 {
         self.state.lock().unsynced.iter().map(Change::pieces).sum()
     }
 

@@ -133,6 +133,7 @@ impl Change {
     }
 
     /// The number of parts of this change that a crash keeps or loses independently: one for each sector of a write.
+    #[cfg(test)]
     pub fn pieces(&self) -> u32 {
         match self {
             Change::Write { offset, bytes, .. } => sectors(*offset, bytes).len() as u32,
@@ -140,7 +141,7 @@ impl Change {
         }
     }
 
-    pub fn written_bytes(&self) -> u64 {
+    pub(crate) fn written_bytes(&self) -> u64 {
         match self {
             Change::Write { bytes, .. } => bytes.len() as u64,
             _ => 0,
@@ -164,7 +165,7 @@ fn punch(content: &mut [u8], offset: u64, bytes: u64) {
 
 impl Inode {
     /// Apply a change to the durable content.
-    pub fn apply_durable(&mut self, change: &Change) {
+    pub(crate) fn apply_durable(&mut self, change: &Change) {
         match change {
             Change::Write { offset, bytes, .. } => write(&mut self.durable, *offset, bytes),
             Change::Extend { bytes, .. } if self.durable.len() < *bytes as usize => {
@@ -180,7 +181,7 @@ impl Inode {
     }
 
     /// EIO if one of these blocks is unreadable.
-    pub fn check_readable(&self, mut blocks: Range<u64>) -> io::Result<()> {
+    pub(crate) fn check_readable(&self, mut blocks: Range<u64>) -> io::Result<()> {
         if blocks.any(|block| self.unreadable.contains(&block)) {
             Err(io::Error::from_raw_os_error(libc::EIO))
         } else {
@@ -190,7 +191,7 @@ impl Inode {
 
     /// Call this before the range is written. Unreadable blocks that the write covers completely become readable. An
     /// error if it covers an unreadable block only in part, because Linux would have to read the rest of that block.
-    pub fn prepare_overwrite(&mut self, offset: u64, bytes: u64) -> io::Result<()> {
+    pub(crate) fn prepare_overwrite(&mut self, offset: u64, bytes: u64) -> io::Result<()> {
         let complete = complete_blocks(offset, bytes);
         for block in blocks(offset, bytes).filter(|block| !complete.contains(block)) {
             self.check_readable(block..block + 1)?;
@@ -255,7 +256,7 @@ pub fn switched_off() -> io::Error {
 impl DiskState {
     /// A copy of this disk for the next process. The copy is switched on, its `counters` are zero, and it has no
     /// planned faults. All else stays, including `fired` and the capacity.
-    pub fn next_process(&self) -> DiskState {
+    pub(crate) fn next_process(&self) -> DiskState {
         DiskState {
             counters: Counters::default(),
             off: false,
@@ -345,13 +346,13 @@ impl DiskState {
     }
 
     /// Count a call that fails because the disk is full, and return its error.
-    pub fn no_space(&mut self) -> io::Error {
+    pub(crate) fn no_space(&mut self) -> io::Error {
         self.fired.full += 1;
         io::Error::from_raw_os_error(libc::ENOSPC)
     }
 
     /// Count one write towards `failing_write`, and return the planned error if this write is the one to fail.
-    pub fn check_write(&mut self) -> io::Result<()> {
+    pub(crate) fn check_write(&mut self) -> io::Result<()> {
         let result = count_down(&mut self.failing_write);
         if result.is_err() {
             self.fired.failed_writes += 1;
@@ -388,7 +389,7 @@ impl DiskState {
     }
 
     /// Make all changes of names durable. Unlike a failed [`sync`](Self::sync), a failure here forgets no change.
-    pub fn sync_names(&mut self) -> io::Result<()> {
+    pub(crate) fn sync_names(&mut self) -> io::Result<()> {
         self.begin_sync()?;
         self.check_sync()?;
         self.durable_names = self.names.clone();

@@ -54,7 +54,7 @@ pub enum Job {
 
 impl Job {
     /// Used only by a deliberate bug that the tests must find. That bug skips the sync of a batch with only such jobs.
-    pub fn is_vote_or_callback(&self) -> bool {
+    pub(crate) fn is_vote_or_callback(&self) -> bool {
         matches!(self, Job::Vote(_) | Job::Done(_))
     }
 }

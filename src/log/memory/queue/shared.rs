@@ -93,7 +93,7 @@ impl Shared {
     }
 
     /// Block until the writer has work. `has_unproven_sync` says that no record tells yet how far the last sync went.
-    pub fn next_work(&self, has_unproven_sync: bool) -> Work {
+    pub(crate) fn next_work(&self, has_unproven_sync: bool) -> Work {
         let mut memory = self.memory.lock();
         // When the mark is due. It is set only once, so that wake-ups do not postpone the mark.
         let mut mark_at = None;
@@ -123,7 +123,7 @@ impl Shared {
     }
 
     /// Like [`next_work`](Self::next_work) without waiting, for a writer that has no thread of its own.
-    pub fn poll_work(&self, has_unproven_sync: bool) -> Option<Work> {
+    pub(crate) fn poll_work(&self, has_unproven_sync: bool) -> Option<Work> {
         let mut memory = self.memory.lock();
         if !memory.queue.is_empty() {
             Some(Work::Batch(memory.take_batch()))
@@ -156,7 +156,7 @@ impl Shared {
     }
 
     /// The error for an invalid call. The log stays usable.
-    pub fn invalid_call(&self, why: String) -> StorageError {
+    pub(crate) fn invalid_call(&self, why: String) -> StorageError {
         let source = std::io::Error::new(std::io::ErrorKind::InvalidInput, why);
         StorageError::Io { operation: "access", file: self.disk.path_of(""), source }
     }

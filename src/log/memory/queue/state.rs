@@ -174,13 +174,13 @@ impl Memory {
     }
 
     /// The committed point, but at most the last durable entry.
-    pub fn durable_committed(&self) -> Option<EntryId> {
+    pub(crate) fn durable_committed(&self) -> Option<EntryId> {
         let committed = self.committed?;
         let durable = self.durable()?;
         Some(if durable.index < committed.index { durable } else { committed })
     }
 
-    pub fn set_committed(&mut self, committed: Option<EntryId>) {
+    pub(crate) fn set_committed(&mut self, committed: Option<EntryId>) {
         self.is_committed_changed |= self.committed != committed;
         self.committed = committed;
     }

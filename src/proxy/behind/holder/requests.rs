@@ -37,7 +37,7 @@ impl Holder {
 
     /// The entries of a request that may be sent while others are in flight. `None`: the queue has too little data for
     /// that, or a grant or the return is due. Those are sent only when no other request is in flight.
-    pub fn further_request(&mut self, now: Instant) -> Option<Batch> {
+    pub(crate) fn further_request(&mut self, now: Instant) -> Option<Batch> {
         let delegation = self.delegation.as_ref()?;
         let is_grant_or_return_due = delegation.must_be_returned(now) || self.next_grant.is_some();
         if is_grant_or_return_due {

@@ -131,7 +131,7 @@ impl Holder {
 
     /// Drop the queue and the delegation, when the queued changes are lost. Returns what the unsent entries have
     /// touched, so that the caller can tell the cache that these changes are no longer pending.
-    pub fn discard_queue_and_delegation(&mut self) -> Vec<Touch> {
+    pub(crate) fn discard_queue_and_delegation(&mut self) -> Vec<Touch> {
         self.forget_delegation();
         self.queue.discard_all()
     }

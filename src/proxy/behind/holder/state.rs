@@ -56,12 +56,12 @@ impl Holder {
         self.delegation.as_ref().is_some_and(|delegation| delegation.shadow.holds(ino))
     }
 
-    pub fn delegation_id(&self) -> Option<LogIndex> {
+    pub(crate) fn delegation_id(&self) -> Option<LogIndex> {
         self.delegation.as_ref().map(|delegation| delegation.id)
     }
 
     /// The id of the delegation, if it holds this inode and is usable.
-    pub fn usable_for(&self, ino: Ino) -> Option<LogIndex> {
+    pub(crate) fn usable_for(&self, ino: Ino) -> Option<LogIndex> {
         let delegation = self.delegation.as_ref()?;
         if delegation.shadow.holds(ino) && delegation.is_usable() { Some(delegation.id) } else { None }
     }

@@ -14,7 +14,7 @@ use keelfs_fs::{Attributes, Timestamp};
 
 impl Holder {
     /// Record that a program has seen these attributes, so that later changes get later times.
-    pub fn advance_seen_time(&mut self, inode: &Attributes) {
+    pub(crate) fn advance_seen_time(&mut self, inode: &Attributes) {
         if inode.ctime <= self.latest_seen_time {
             return;
         }
@@ -30,7 +30,7 @@ impl Holder {
 
     /// The earliest time that the next queued change may have: the estimate of the leader's clock, or just after the
     /// latest time that programs have seen, whichever is later. `None`: there is no delegation.
-    pub fn next_time(&mut self) -> Option<Timestamp> {
+    pub(crate) fn next_time(&mut self) -> Option<Timestamp> {
         let now = self.delegation.as_ref()?.time();
         // A time far in the future comes from a wrong clock, and must not spread to further files.
         if self.latest_seen_time.is_far_ahead_of(now) {
