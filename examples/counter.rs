@@ -6,7 +6,7 @@
 //! ```
 
 use anyhow::{Context, Result};
-use keelfs::client::{Client, ErrorKind};
+use keelfs_client::{Client, ErrorKind};
 
 #[tokio::main]
 pub async fn main() -> Result<()> {

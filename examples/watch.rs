@@ -5,7 +5,7 @@
 //! ```
 
 use anyhow::{Context, Result};
-use keelfs::client::{Client, Event, EventKind, WatchOptions};
+use keelfs_client::{Client, Event, EventKind, WatchOptions};
 
 #[tokio::main]
 pub async fn main() -> Result<()> {

@@ -1,4 +1,4 @@
-use keelfs::client::Client;
+use keelfs_client::Client;
 
 #[tokio::main]
 async fn main() -> std::io::Result<()> {

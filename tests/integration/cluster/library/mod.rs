@@ -55,7 +55,7 @@ fn names(directory: &Path) -> Vec<String> {
 fn the_example_of_the_manual_and_of_the_crate_runs() {
     let example = include_str!("example.rs");
     assert!(page("docs/library.md").contains(example) && example.lines().count() <= 10);
-    assert!(page("src/lib.rs").replace("//! ", "").replace("//!", "").contains(example));
+    assert!(page("src/client/mod.rs").replace("//! ", "").replace("//!", "").contains(example));
     let cluster = Cluster::start_with(1, [1], &["--tls"]);
     let mut program = std::process::Command::new(std::env::current_exe().expect("this program"));
     program.args(["--exact", "cluster::library::example::runs", "--ignored"]);
