@@ -30,7 +30,7 @@ fn nothing_expires_early_and_renewed_files_remain() {
 /// deadlines set as wall times are converted by the clocks of later leaders.
 #[test]
 fn a_wrong_wall_clock_does_not_shorten_deadlines_set_after_it() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     let file = fs.file("f");
     let mut ahead = fs.stamp();
     ahead.wall.seconds += 3600;
@@ -169,7 +169,7 @@ fn the_end_of_a_session_removes_its_locks_holds_and_ephemeral_files() {
         pid: 1,
         wait,
     };
-    assert_eq!(fs.run(lock(false)), Ok(Reply::Locked { generation: 1 }));
+    assert_eq!(fs.run(lock(false)), Ok(Reply::Locked { generation: fs.index }));
     assert_eq!(fs.apply(&request(theirs, 1, 1, USER, lock(true)), 0), Ok(Reply::Waiting));
     let directory = fs.directory("d");
     let inside = fs.make_in(directory, "inside", NewNode::File);

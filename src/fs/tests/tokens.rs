@@ -25,7 +25,7 @@ fn create_again(fs: &mut TestFs) -> Ino {
 
 #[test]
 fn tokens_are_counts_until_all_nodes_know_format_6_and_then_indexes() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     raise(&mut fs, 5);
     let first = fs.file("lock");
     assert_eq!([lock(&mut fs, first), lock(&mut fs, first)], [1, 2]);
@@ -39,7 +39,7 @@ fn tokens_are_counts_until_all_nodes_know_format_6_and_then_indexes() {
 
 #[test]
 fn tokens_that_are_ahead_of_the_index_survive_their_file_and_a_snapshot() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     raise(&mut fs, 6);
     let ino = fs.file("lock");
     lock(&mut fs, ino);

@@ -101,7 +101,7 @@ fn replace_if_applies_to_one_rename() {
 
 #[test]
 fn times_of_changes_strictly_rise_even_if_the_wall_clock_does_not() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_oldest_format();
     let file = fs.file("f");
     let stamp = |index, seconds| Stamp {
         index: LogIndex(index),

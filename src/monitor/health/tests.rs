@@ -189,8 +189,9 @@ fn a_hold_is_a_notice_with_the_features_that_wait() {
         whats(&reports, &roster(1..=5))
     };
     let held = |what: &str| [(Severity::Notice, None, format!("the format is held at {what}"))];
-    assert_eq!(notices(10, 10), held("10, and no feature waits yet"));
-    assert_eq!(notices(8, 10), held("8 instead of 10, so these features wait: write-behind, snapshots"));
+    assert_eq!(notices(17, 17), held("17, and no feature waits yet"));
+    let waiting = "expiries that are safe in moves, links and transactions";
+    assert_eq!(notices(17, 18), held(&format!("17 instead of 18, so these features wait: {waiting}")));
     assert_eq!(notices(98, 99), held("98 instead of 99, so these features wait: those of format 99"));
 }
 

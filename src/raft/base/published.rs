@@ -26,7 +26,7 @@ pub struct Published {
     last_stamp: Mutex<Option<LastStamp>>,
     /// The state's hash after each of the last entries.
     hashes: Mutex<BTreeMap<LogIndex, u128>>,
-    /// An index at which the format of a used state had just risen, the latest that this process has seen.
+    /// The last entry with which this process has raised the format of a state that has had files.
     format_raised: Mutex<LogIndex>,
 }
 
@@ -89,11 +89,12 @@ impl Published {
                 kept.pop_first();
             }
         }
-        let previous = self.state.swap(Arc::new(state.clone()));
-        if previous.format() < state.format() && state.has_had_files() {
-            *self.format_raised.lock() = state.applied();
-        }
+        self.state.store(Arc::new(state.clone()));
         self.applied.send_replace(state.applied());
+    }
+
+    pub fn set_format_raised(&self, index: LogIndex) {
+        *self.format_raised.lock() = index;
     }
 
     /// A start from a Raft snapshot before this index may replay entries by the rules of an older format.

@@ -140,7 +140,11 @@ impl Machine {
         let mut hashes = Vec::new();
         let mut events = Vec::new();
         while let Some((entry, responder)) = batch.pop_front_if(|(entry, _)| goes_on(self, entry)) {
+            let former_format = self.state.format();
             let applied = self.apply_entry(&entry);
+            if self.state.format() > former_format && self.state.has_had_files() {
+                self.parts.published.set_format_raised(self.state.applied());
+            }
             // The entry may have raised the format beyond this build's, if the cluster was upgraded while this node was
             // down.
             if self.state.format() > FORMAT {
