@@ -18,6 +18,7 @@ use super::report::{NodeReport, leader, newest};
 use super::setup::setup;
 use keelfs_base::limits::SESSIONS_MAX;
 use keelfs_base::text::size;
+use keelfs_net::Release;
 use keelfs_raft::Roster;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -31,6 +32,8 @@ const REFUSING_BYTES: u64 = 64 << 20;
 pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     let mut problems: Vec<Problem> = of_cluster(reports, roster).into_iter().collect();
     problems.extend(reports.iter().flat_map(damage));
+    // A node that is too old looks cut off, so the cause comes first.
+    problems.extend(mixed_versions(reports));
     problems.extend(of_nodes(reports, roster));
     problems.extend(of_links(reports, roster));
     problems.extend(of_full_disks(reports, roster));
@@ -42,7 +45,6 @@ pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     problems.extend(of_clocks(reports));
     problems.extend(no_spare(reports, roster));
     problems.extend(setup(reports));
-    problems.extend(mixed_versions(reports));
     problems.sort_by_key(|problem| problem.severity);
     problems
 }
@@ -218,7 +220,14 @@ fn mixed_versions(reports: &[NodeReport]) -> Option<Problem> {
             versions.entry(version).or_default().push(report.id.to_string());
         }
     }
+    if versions.len() <= 1 {
+        return None;
+    }
+    let too_old = |report: &NodeReport| Release::parse(report.version.as_deref()?)?.check_peer(report.id).err();
+    if let Some(why) = reports.iter().find_map(too_old) {
+        return Some(Problem::warning("mixed-versions", why, "see docs/upgrades.md"));
+    }
     let list = versions.iter().map(|(version, nodes)| format!("{version} on node {}", nodes.join(", ")));
     let what = format!("the nodes run different versions: {}", list.collect::<Vec<_>>().join("; "));
-    (versions.len() > 1).then(|| Problem::notice("mixed-versions", what, "finish the upgrade (docs/upgrades.md)"))
+    Some(Problem::notice("mixed-versions", what, "finish the upgrade (docs/upgrades.md)"))
 }

@@ -196,6 +196,18 @@ fn a_hold_is_a_notice_with_the_features_that_wait() {
 }
 
 #[test]
+fn a_node_that_is_too_old_for_the_others_is_a_warning() {
+    let first_problem = |version: &str| {
+        let mut reports = reports();
+        reports[1].version = Some(version.into());
+        whats(&reports, &roster(1..=5)).remove(0)
+    };
+    let (severity, _, what) = first_problem("0.10.0");
+    assert!(severity == Severity::Warning && what.contains("node 2 runs keelfs 0.10.0"), "{what}");
+    assert_eq!(first_problem("0.11.0").0, Severity::Notice);
+}
+
+#[test]
 fn rates_are_those_of_clients_since_the_last_look() {
     let metrics = |submitted: u64, seconds: f64| {
         let name = "keelfs_request_duration_seconds";
