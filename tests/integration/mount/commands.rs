@@ -349,7 +349,8 @@ fn mounts_that_come_to_share_a_file_do_not_destroy_it() {
     // A working directory still leads to a directory that was moved into the other mount.
     fs::create_dir(web.join("part")).expect("a directory");
     fs::write(web.join("part/file"), "kept").expect("a file");
-    let script = r#"mv "$0/web/part" "$0/mail/" && mv file "$1/part/file""#;
+    let script =
+        r#"ls file file file file file file file file && mv "$0/web/part" "$0/mail/" && mv file "$1/part/file""#;
     let mut moves = Command::new("sh");
     moves.current_dir(web.join("part")).args(["-c", script, text(&all), text(&mail)]);
     assert!(!moves.status().expect("a status").success());

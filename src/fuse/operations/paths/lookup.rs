@@ -40,7 +40,10 @@ impl Call {
         }
 
         let name = CachedName { at, found: Some(found.ino) };
-        if !is_worth_caching(names, &name) || may_sleep {
+        // Only a lookup notices that the directory of a file was moved into a sibling.
+        let needs_lookups =
+            !is_directory && self.mounted.siblings.as_ref().is_some_and(|siblings| siblings.may_exist());
+        if !is_worth_caching(names, &name) || may_sleep || needs_lookups {
             return false;
         }
         // Without a lease, the mount would not hear of a change.
