@@ -83,6 +83,12 @@ pub struct Progress {
     last_count_at: Instant,
 }
 
+impl Default for Progress {
+    fn default() -> Progress {
+        Progress::new()
+    }
+}
+
 impl Progress {
     pub fn new() -> Progress {
         Progress { has_printed: false, last_count_at: Instant::now() }
