@@ -8,7 +8,7 @@
 //! 2. During the poll, each response with the orphans also asks the mount to send `ReportOpenFiles`.
 //! 3. The reports that have arrived by the end of the poll are its result.
 //!
-//! The result is only a hint for users: it lacks the mounts that are slow, cut off, or of an earlier release.
+//! The result is only a hint for users: it lacks the mounts that are slow or cut off.
 
 use keelfs_fs::{Ino, SessionId};
 use keelfs_protocol::REPORTING_MOUNTS_MAX;

@@ -3,8 +3,7 @@
 //! The code that writes a log line has two names:
 //!
 //! * Its *target* is the path of its module, such as `keelfs_raft::replica`. `tracing` knows only this name.
-//! * Its *part* is the name for users, as in the filter `KEELFS_LOG=keelfs::raft=debug`. It is the path that the module
-//!   had in earlier releases, before it was moved, mostly into a crate of its own.
+//! * Its *part* is the name for users, as in the filter `KEELFS_LOG=keelfs::raft=debug`.
 //!
 //! Existing filters must keep working. So this module translates filters from parts to targets, and log lines from
 //! targets back to parts.

@@ -16,7 +16,7 @@ pub struct ClockOffset {
 }
 
 impl ClockOffset {
-    /// `None`: the node does not respond, or runs an earlier release.
+    /// `None`: the node does not respond.
     pub async fn measure(client: &ClusterClient, address: SocketAddr, deadline: Instant) -> Option<ClockOffset> {
         let begun = Instant::now();
         let own_time_at_start = UNIX_EPOCH.elapsed().unwrap_or_default();

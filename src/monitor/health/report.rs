@@ -278,7 +278,7 @@ impl NodeReport {
     }
 }
 
-/// `None`: the node has no certificate, or runs an earlier release.
+/// `None`: the node has no certificate.
 fn keys_report(metrics: &str) -> Option<KeysReport> {
     let number = |name| series::number(metrics, name);
     Some(KeysReport {

@@ -46,7 +46,7 @@ pub struct Overview {
     pub storage: Storage,
     pub tree_snapshots: Option<SnapshotsReport>,
     backups: Option<BackupsReport>,
-    /// `None`: not known yet, or the nodes run an earlier release.
+    /// `None`: not known yet.
     pub rates: Option<Rates>,
     pub nodes: Vec<Member>,
     /// All mounts, and the other clients that make changes. Empty without a leader, and for a scoped certificate.

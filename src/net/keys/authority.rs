@@ -209,7 +209,7 @@ pub fn ledger_of(authority_directory: &Path) -> Result<Ledger> {
 /// The entry of the ledger that gives a name to the first certificate in this file.
 ///
 /// `is_tracked` says that the nodes have recorded all uses of this certificate since it was created. Only then does a
-/// ledger without a use prove that the certificate is unused. Nodes of earlier releases record no uses.
+/// ledger without a use prove that the certificate is unused.
 pub fn invitation_entry(name: &str, certificate: &Path, is_tracked: bool) -> Result<Entry> {
     let chain = certificates(&certificate.display().to_string(), &read(certificate, Secret::No)?)?;
     Ok(Entry::Invitation(Invitation { name: name.into(), certificate: chain[0].to_vec(), is_tracked }))

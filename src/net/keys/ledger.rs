@@ -55,7 +55,7 @@ pub struct Invitation {
     /// In DER.
     pub certificate: Vec<u8>,
     /// Whether the nodes have recorded uses ever since the certificate was created. Only then does a missing use prove
-    /// that the certificate is unused. Nodes of earlier releases record no uses.
+    /// that the certificate is unused.
     pub is_tracked: bool,
 }
 

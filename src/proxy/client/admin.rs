@@ -31,15 +31,13 @@ impl ClusterClient {
         GetStatus::from_response(response).map(|status| *status).map_err(|e| refused(e.to_string()))
     }
 
-    /// The wall clock of the node at this address, as the time since 1970. `None`: it does not answer, or runs an
-    /// earlier release.
+    /// The wall clock of the node at this address, as the time since 1970. `None`: it does not answer.
     pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
         let (nanos, _) = self.ask_at(address, |_| GetClock {}, deadline).await?;
         Some(Duration::from_nanos(nanos))
     }
 
-    /// The metrics of the node in use, in the text format of Prometheus. Nodes of earlier releases refuse this as
-    /// `Unsupported`.
+    /// The metrics of the node in use, in the text format of Prometheus.
     pub async fn metrics(&self, deadline: Instant) -> Result<String, Failure> {
         self.ask(|_| GetMetrics {}, deadline).await
     }
@@ -49,25 +47,24 @@ impl ClusterClient {
         Some(*self.ask_member(node, address, GetRoster {}, deadline).await?)
     }
 
-    /// The metrics of this member, in the text format of Prometheus. `None`: it does not answer, or runs an earlier
-    /// release.
+    /// The metrics of this member, in the text format of Prometheus. `None`: it does not answer.
     pub async fn metrics_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<String> {
         self.ask_member(node, address, GetMetrics {}, deadline).await
     }
 
-    /// The newest format of the state that this member reads. `None`: it does not answer, or runs an earlier release.
+    /// The newest format of the state that this member reads. `None`: it does not answer.
     pub async fn format_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<u32> {
         self.ask_member(node, address, GetFormat {}, deadline).await
     }
 
     /// The cases in which mounts with write-behind have lost queued changes, as this member knows them. `None`: it does
-    /// not answer, or runs an earlier release.
+    /// not answer.
     pub async fn losses_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<fs::Loss>> {
         self.query_member(node, address, Query::Losses, deadline).await
     }
 
     /// The programs whose changes a mount refuses, or which it has restarted, as this member knows them. `None`: it
-    /// does not answer, or runs an earlier release.
+    /// does not answer.
     pub async fn incidents_of(
         &self,
         node: NodeId,
@@ -78,12 +75,12 @@ impl ClusterClient {
     }
 
     /// The list of mounts, and the changes of the last seconds, as this member knows them. `None`: the member does not
-    /// answer, runs an earlier release, or does not allow this for the client's certificate.
+    /// answer, or does not allow this for the client's certificate.
     pub async fn activity_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<fs::Activity> {
         self.ask_member(node, address, GetActivity {}, deadline).await
     }
 
-    /// As [`ClusterClient::activity_of`], from the node in use. Nodes of earlier releases refuse this as `Unsupported`.
+    /// As [`ClusterClient::activity_of`], from the node in use.
     pub async fn activity(&self, deadline: Instant) -> Result<fs::Activity, Failure> {
         self.ask(|_| GetActivity {}, deadline).await
     }
@@ -99,7 +96,7 @@ impl ClusterClient {
     }
 
     /// The files that are open on the mounts which use this member. The member collects their reports for two seconds.
-    /// `None`: the member does not answer, runs an earlier release, or does not allow this for the client's
+    /// `None`: the member does not answer, or does not allow this for the client's
     /// certificate.
     pub async fn open_files_at(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<OpenFiles>> {
         self.ask_member(node, address, ListOpenFiles {}, deadline).await
@@ -169,7 +166,7 @@ impl ClusterClient {
     }
 
     /// Have the node in use connect to this address, where a program must answer with `token`. The inner `Err` says why
-    /// that has failed. `None`: the node does not answer, or runs an earlier release, which does not know this request.
+    /// that has failed. `None`: the node does not answer.
     pub async fn reaches(
         &self,
         address: &NodeAddress,

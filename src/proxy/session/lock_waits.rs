@@ -90,7 +90,7 @@ impl LockWaits {
                 // No node has answered. The list stays as it is, and its waiters keep sleeping, because their own
                 // queries would get no answer either. The failure may have come at once, so pause before the next try.
                 Err(Failure::NoMajority) => sleep_until(deadline.into()).await,
-                // The node gives no list, for example because it runs an earlier release. Publish an empty list, so
+                // The node gives no list. Publish an empty list, so
                 // that each waiter wakes up after its pause, and asks the cluster itself.
                 Err(_) => {
                     known_hash = 0;

@@ -15,7 +15,7 @@
 //!    majority of the clocks is wrong.
 //!
 //! A leader does not ask if it has itself seen a stamp within [`DOWNTIME_MIN`]. That was only a failover, which loses
-//! little time. Nodes of an older release refuse the question, which counts as no answer.
+//! little time.
 
 use crate::base::blocking::{blocking, io_error};
 use crate::base::clock::wall;
