@@ -464,6 +464,27 @@ go_back() {
     check_majority
 }
 
+# The installed release is too old for an upgrade under use.
+refuse_upgrade_under_use() {
+    local before
+    before=$(runs_of_nodes "${cluster_nodes[@]}")
+    at_once "$install_command" keel1
+    expect_said keel1 'stop all nodes and upgrade them together'
+    [ "$(runs_of_nodes "${cluster_nodes[@]}")" = "$before" ] || violation "the installation has restarted a node"
+    await_calm
+}
+
+upgrade_stopped_cluster() {
+    at_once 'systemctl stop app-logger' "${machines[@]}"
+    check_majority
+    cp "$PACKAGE" keelfs.deb
+    follow_page upgrades 'From a release before 0.11.0' bash
+    allow_minority
+    at_once 'systemctl start app-logger' "${machines[@]}"
+    await_calm
+    list_contents | cmp --quiet contents || violation "the files differ after the upgrade"
+}
+
 # release_format FORMAT: the one that must follow.
 release_format() {
     follow_page upgrades 'Going back' sh 2
