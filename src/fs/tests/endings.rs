@@ -178,6 +178,7 @@ fn the_end_of_a_session_removes_its_locks_holds_and_ephemeral_files() {
         fs.run(Command::SetEphemeral { ino, ephemeral: true }).unwrap();
     }
     assert_eq!(fs.run(Command::CloseSession), Ok(Reply::Done));
+    let generation = fs.index;
     assert_eq!(fs.run(Command::KeepAlive { closed: vec![] }), Err(Refusal::SessionEnded));
     let standing = Query::LockStanding {
         ino: guarded,
@@ -185,7 +186,7 @@ fn the_end_of_a_session_removes_its_locks_holds_and_ephemeral_files() {
         owner: LockOwner::Flock(1),
         range: LockRange { start: 0, end: u64::MAX },
     };
-    assert_eq!(fs.state.answer(&standing), Ok(Answer::LockStanding(LockStatus::Held { generation: 2 })));
+    assert_eq!(fs.state.answer(&standing), Ok(Answer::LockStanding(LockStatus::Held { generation })));
     assert_eq!(fs.at("d/inside"), Err(Refusal::NoSuchName));
     assert_eq!(fs.state.orphans_of(mine, Ino(0), 10), []);
     assert_eq!(fs.at("d/kept").unwrap().ino, kept, "the directory remains until it is empty");
