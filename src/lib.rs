@@ -6,6 +6,7 @@
 #[doc(inline)]
 pub use keelfs_client as client;
 
-// The program `keelfs`. To see its documentation: `RUSTDOCFLAGS="--cfg internal_docs" cargo doc --document-private-items`.
+// The program `keelfs`. To see its documentation:
+// `RUSTDOCFLAGS="--cfg internal_docs" cargo doc --document-private-items`.
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod cli;

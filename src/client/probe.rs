@@ -4,8 +4,6 @@
 //! `keelfs recover` makes a new cluster from a surviving node, and nodes of the former cluster may come back at their
 //! addresses. So the client asks all nodes, and uses the cluster that has replaced the others. Unrelated clusters are
 //! an error.
-//!
-//! [`ClusterClient`] in this file is the proxy's client, which talks to the nodes, and not the library's client by path.
 
 use super::error::{Error, ErrorKind, Result};
 use futures_util::StreamExt;

@@ -249,7 +249,8 @@ impl EventKind {
 }
 
 impl Watcher {
-    /// The event that says that anything at or below `path` may have changed. Such an event has no version, so that is 0.
+    /// The event that says that anything at or below `path` may have changed. Such an event has no version, so that is
+    /// 0.
     #[doc(hidden)]
     pub fn rescan(&self, path: &TreePath) -> Event {
         Event { index: self.index(), kind: EventKind::Rescan, path: path.as_ref().into(), version: 0 }

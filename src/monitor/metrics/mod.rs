@@ -7,8 +7,8 @@
 //! | `process` | what both report about their process |
 //! | `backups`, `network`, `own_mount`, `snapshots`, `storage`, `upkeep` | further parts of a node's report |
 //!
-//! Counting happens where the work is done ([`keelfs_base::telemetry::timings`]). All other values are read when somebody
-//! asks.
+//! Counting happens where the work is done ([`keelfs_base::telemetry::timings`]). All other values are read when
+//! somebody asks.
 //!
 //! Decision: there are no labels for paths, users or clients, because Prometheus keeps a series for each value of a
 //! label. Such details are in the messages of the process, or in `keelfs status`.

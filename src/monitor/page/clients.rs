@@ -61,7 +61,7 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
     // These rows have no paths. `public_path` would have to look up a delegated path, and such a query waits for the
     // mount that has the delegation. That mount may hang.
     let mut delegation_rows = Vec::new();
-    for delegation in tree.ask(keelfs_proxy::ask::delegations()).await? {
+    for delegation in tree.ask(ask::delegations()).await? {
         delegation_rows.push(json!({
             "client": label_of(delegation.session, &sessions),
             "inodes": delegation.inodes,

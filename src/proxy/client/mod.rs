@@ -1,8 +1,8 @@
 //! How a request reaches a node, and how it is repeated until it has a response.
 //!
-//! A [`ClusterClient`] knows the addresses of the nodes, and sends each request to one node at a time, over TCP. (A client in
-//! the process of a node calls that node through memory instead.) Any node accepts a command, and forwards it to the
-//! leader. A *try* sends a request once ([`ClusterClient::try_at`]). A *call* repeats tries until its deadline
+//! A [`ClusterClient`] knows the addresses of the nodes, and sends each request to one node at a time, over TCP. (A
+//! client in the process of a node calls that node through memory instead.) Any node accepts a command, and forwards it
+//! to the leader. A *try* sends a request once ([`ClusterClient::try_at`]). A *call* repeats tries until its deadline
 //! ([`ClusterClient::call`]).
 //!
 //! For example, a mount submits a write with the session 7 and the sequence number 12:
@@ -28,9 +28,9 @@
 //! * A slow link makes no try fail. A read waits while responses arrive, and a command gets time for its body, and is
 //!   sent only when the [`pace`] has room for it.
 //!
-//! This file has the loop of tries. [`parts`] defines the [`ClusterClient`], and [`requests`] has a method for each kind of
-//! request. [`nodes`] chooses the node. [`members`] learns the addresses of new nodes, so that a mount survives the
-//! nodes that it was started with. The [`cache`] and the modules around it avoid requests while the client has a
+//! This file has the loop of tries. [`parts`] defines the [`ClusterClient`], and [`requests`] has a method for each
+//! kind of request. [`nodes`] chooses the node. [`members`] learns the addresses of new nodes, so that a mount survives
+//! the nodes that it was started with. The [`cache`] and the modules around it avoid requests while the client has a
 //! [`lease`].
 
 mod admin;

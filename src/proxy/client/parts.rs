@@ -27,7 +27,8 @@ pub struct ClusterClient {
     pub(crate) holder_session: Arc<AtomicU64>,
 }
 
-/// What the clones of a [`ClusterClient`] share. [`ClusterClient::for_session`] shares this too, but not `holder_session`.
+/// What the clones of a [`ClusterClient`] share. [`ClusterClient::for_session`] shares this too, but not
+/// `holder_session`.
 pub(super) struct ClientParts {
     /// The node of this process. `None`: the client uses `nodes`.
     pub(super) local_node: Option<Arc<dyn LocalNode>>,
@@ -66,8 +67,8 @@ impl ClusterClient {
         ClusterClient::with_keys(addresses, cluster, None)
     }
 
-    /// As [`ClusterClient::new`], with an optional certificate. If there is one, the nodes must have certificates of the same
-    /// cluster.
+    /// As [`ClusterClient::new`], with an optional certificate. If there is one, the nodes must have certificates of
+    /// the same cluster.
     pub fn with_keys(
         addresses: Vec<SocketAddr>,
         cluster: uuid::Uuid,

@@ -96,8 +96,8 @@ impl ClusterClient {
         (part.len() == range.bytes_in(head)).then_some(Ok((head, part)))
     }
 
-    /// Fetch bytes of a file while a write of this client to other bytes is in flight. [`ClusterClient::fetch`] would wait
-    /// until that write is durable.
+    /// Fetch bytes of a file while a write of this client to other bytes is in flight. [`ClusterClient::fetch`] would
+    /// wait until that write is durable.
     ///
     /// The [`Baseline`] is an earlier fetch from the file, since which no change has touched the wanted bytes. So these
     /// bytes are the same in every state from the baseline on, and the node need not wait for the newest state. `None`:

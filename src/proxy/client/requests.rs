@@ -102,8 +102,8 @@ impl ClusterClient {
         Ok(self.ask_of(SendTo::AnyNode, request, deadline).await?.response)
     }
 
-    /// As [`ClusterClient::ask`], with a choice of the node. Also returns the body of the response, and the node that has
-    /// responded.
+    /// As [`ClusterClient::ask`], with a choice of the node. Also returns the body of the response, and the node that
+    /// has responded.
     pub(crate) async fn ask_of<C: Call>(
         &self,
         send_to: SendTo<'_>,
@@ -113,8 +113,8 @@ impl ClusterClient {
         without_unknown(self.call(send_to, Retry::Normal, request, &Bytes::new(), deadline).await)
     }
 
-    /// As [`ClusterClient::ask_of`], for a read of the tree. Any node can answer such a read, so the call moves to another
-    /// node if the one in use lags.
+    /// As [`ClusterClient::ask_of`], for a read of the tree. Any node can answer such a read, so the call moves to
+    /// another node if the one in use lags.
     pub(crate) async fn ask_tree<C: Call>(
         &self,
         request: impl Fn(u32) -> C,

@@ -3,9 +3,9 @@
 //! share.
 //!
 //! For example, a program writes to a file. The proxy takes a sequence number, drops what the write touches from its
-//! cache, and lets the [`ClusterClient`] send the command until there is a result. That may take several *tries*. A refusal of
-//! the last try usually proves that nothing was changed. But if an earlier try got no response, that try may have been
-//! executed: the result is then *uncertain*, and some refusals prove nothing ([`ProxyParts::interpret`]).
+//! cache, and lets the [`ClusterClient`] send the command until there is a result. That may take several *tries*. A
+//! refusal of the last try usually proves that nothing was changed. But if an earlier try got no response, that try may
+//! have been executed: the result is then *uncertain*, and some refusals prove nothing ([`ProxyParts::interpret`]).
 //!
 //! Invariants:
 //!

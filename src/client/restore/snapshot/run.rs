@@ -114,8 +114,6 @@ impl Restore {
         if self.target_equals_source().await? {
             return Ok(());
         }
-        // A cluster that has a snapshot always knows the commands for restores, the `RestoreStep`s, because they need
-        // no newer format than snapshots do.
         let steps = StepSender { client: self.live.clone() };
         let Location { parent: directory, name: to } = self.live.locate(&self.to).await?;
         let name = format!(".keelfs-copy-{}", uuid::Uuid::new_v4().simple());

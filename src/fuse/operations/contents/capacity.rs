@@ -23,8 +23,8 @@ impl Call {
         Ok((capacity, space))
     }
 
-    /// If no answer that is certainly current arrives within [`STATFS_TIME`], `peek` lets the connected node answer from
-    /// its own state, which may be stale. So `df` still works on a cluster that has failed.
+    /// If no answer that is certainly current arrives within [`STATFS_TIME`], `peek` lets the connected node answer
+    /// from its own state, which may be stale. So `df` still works on a cluster that has failed.
     async fn space(&self, ino: Ino) -> Result<Space, Failure> {
         let query = ask::space(ino).query;
         let soon = self.deadline.min(Instant::now() + STATFS_TIME);
