@@ -122,7 +122,7 @@ const ANSWERS: [(&str, &str); 23] = [
     ("GetCapacity", "08"),
     ("GetWritable", DENIED),
     ("GetOrphans, of another session", "0a00"),
-    ("AwaitChange", "04"),
+    ("AwaitChange, which nobody sends", "03"),
     ("GetStatus", "0b"),
     ("GetHash", DENIED),
     ("GetMembers", DENIED),
