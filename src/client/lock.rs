@@ -214,9 +214,9 @@ impl Client {
     /// Watch [`Lock::lost`] while you hold it. If the future is dropped, the request is withdrawn.
     ///
     /// ```
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/common/example.rs"));
     /// # fn main() { run(async |client| {
-    /// use keelfs::client::{LockOptions, Transaction};
+    /// use keelfs_client::{LockOptions, Transaction};
     ///
     /// let lock = client.lock("/job.lock", LockOptions::new()).await?;
     /// // The cluster refuses this write if the lock was lost meanwhile.

@@ -22,7 +22,7 @@ impl Client {
     /// an entry that is added or removed meanwhile may or may not be among them.
     ///
     /// ```
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/common/example.rs"));
     /// # fn main() { run(async |client| {
     /// client.create_dir_all("/site/images").await?;
     /// client.write("/site/index.html", "hello").await?;

@@ -55,7 +55,7 @@ impl Client {
     /// Read a whole file into memory. Files above 1 GiB are refused: [open](Client::open) them instead.
     ///
     /// ```
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/common/example.rs"));
     /// # fn main() { run(async |client| {
     /// let version = client.write("/greeting", "hello").await?;
     /// let contents = client.read("/greeting").await?;
@@ -87,7 +87,7 @@ impl Client {
     /// Begin to read a file of any size.
     ///
     /// ```
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/common/example.rs"));
     /// # fn main() { run(async |client| {
     /// client.write("/report", "many bytes").await?;
     /// let mut reader = client.open("/report").await?;

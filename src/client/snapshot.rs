@@ -145,13 +145,13 @@ impl Client {
     /// or to reading).
     ///
     /// ```
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/common/example.rs"));
     /// # fn main() { run(async |client| {
     /// # if !rustix::process::geteuid().is_root() {
     /// #     skip("only root can take snapshots");
     /// #     return Ok(());
     /// # }
-    /// use keelfs::client::RestoreOptions;
+    /// use keelfs_client::RestoreOptions;
     ///
     /// client.write("/notes", "important").await?;
     /// client.create_snapshot("monday").await?;

@@ -226,9 +226,9 @@ impl Client {
     /// A check that fails is [`ErrorKind::VersionMismatch`] or [`ErrorKind::LockLost`]. The error names the file.
     ///
     /// ```
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/common/example.rs"));
     /// # fn main() { run(async |client| {
-    /// use keelfs::client::Transaction;
+    /// use keelfs_client::Transaction;
     ///
     /// let version = client.write("/stock", "10").await?;
     /// let sale = Transaction::new().if_version("/stock", version).write("/stock", "9").write("/sold", "1");

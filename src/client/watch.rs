@@ -107,9 +107,9 @@ impl Client {
     /// A path that can get no events is an error, such as one that leads through a symbolic link.
     ///
     /// ```
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/common/example.rs"));
     /// # fn main() { run(async |client| {
-    /// use keelfs::client::{EventKind, WatchOptions};
+    /// use keelfs_client::{EventKind, WatchOptions};
     ///
     /// let mut watcher = client.watch("/", WatchOptions::new()).await?;
     /// client.create_dir("/inbox").await?;

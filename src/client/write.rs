@@ -120,7 +120,7 @@ impl Client {
     /// An existing file keeps its owner, permissions, attributes, expiry, locks and other names.
     ///
     /// ```
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/common/example.rs"));
     /// # fn main() { run(async |client| {
     /// let first = client.write("/greeting", "hello").await?;
     /// let second = client.write("/greeting", "goodbye").await?;
@@ -138,9 +138,9 @@ impl Client {
     /// [`ErrorKind::NotFound`] if the file no longer exists.
     ///
     /// ```
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/common/example.rs"));
     /// # fn main() { run(async |client| {
-    /// use keelfs::client::ErrorKind;
+    /// use keelfs_client::ErrorKind;
     ///
     /// let old = client.write("/counter", "1").await?;
     /// let current = client.compare_and_swap("/counter", old, "2").await?;

@@ -1,8 +1,8 @@
 // The examples in `src/client` include this file. Each example gets a cluster of one node in its own process.
 
 /// Run an example with a client of an empty tree.
-fn run(example: impl AsyncFnOnce(keelfs::client::Client) -> keelfs::client::Result) {
-    use keelfs::client::Client;
+fn run(example: impl AsyncFnOnce(keelfs_client::Client) -> keelfs_client::Result) {
+    use keelfs_client::Client;
     use keelfs_node::{DataDirectory, InitOptions, Node, NodeOptions};
 
     mod ports {
