@@ -195,7 +195,7 @@ fn kind_of(refusal: &Refusal) -> ErrorKind {
 
 /// The kind of the `io::Error` is the one that a mount gives in the same case, if there is one. So
 /// [`ErrorKind::Unknown`] becomes `TimedOut`, and [`ErrorKind::VersionMismatch`] becomes `ResourceBusy`.
-/// [`io::Error::downcast`] returns the original error.
+/// `io::Error::downcast` returns the original error.
 impl From<Error> for io::Error {
     fn from(error: Error) -> io::Error {
         let kind = match error.kind {

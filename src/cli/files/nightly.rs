@@ -2,7 +2,7 @@
 //! systemd.
 //!
 //! `keelfs nightly on DIR` saves the [`Plan`] (where the backups go, how often, and how many stay) in that directory
-//! and in this machine's [`settings`], and starts the timer, which runs `keelfs nightly run` ([`run`]).
+//! and in this machine's [`settings`], and starts the timer, which runs `keelfs nightly run` ([`mod@run`]).
 //!
 //! The archives in the directory, a [`Series`], are the only list of the backups. Several machines may have the same
 //! directory: a run holds a lock in the cluster, so only one of them makes the backup. The cluster also keeps a

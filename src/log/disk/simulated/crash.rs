@@ -19,7 +19,7 @@ pub enum Survival {
     /// A random subset of the changes and of the sectors of writes, drawn with this seed.
     Random(u64),
     /// A bit mask: the pieces are numbered in the order of the calls, and piece `n` survives if bit `n % 64` is set.
-    /// [`unsynced_pieces`](super::SimulatedDisk::unsynced_pieces) counts the pieces.
+    /// `unsynced_pieces` counts the pieces.
     Subset(u64),
 }
 
