@@ -78,7 +78,8 @@ impl Server {
     pub async fn bind(options: &Options) -> Result<Server, String> {
         let access = options.check()?;
         let address = options.address;
-        let bound = TcpListener::bind(address).await;
+        let with_ipv6 = false;
+        let bound = keelfs_net::listen(address, with_ipv6).await;
         let listener = bound.map_err(|error| format!("cannot listen for metrics at {address}: {error}"))?;
         Ok(Server { listener, access })
     }

@@ -91,15 +91,21 @@ pub async fn listen(address: SocketAddr, with_ipv6: bool) -> Result<TcpListener>
             Err(why) => tracing::debug!("cannot listen with IPv6: {why}"),
         }
     }
-    TcpListener::bind(address).await
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    bind(socket, address)
 }
 
 fn listen_with_both_protocols(port: u16) -> Result<TcpListener> {
     let socket = TcpSocket::new_v6()?;
     sockopt::set_ipv6_v6only(&socket, false)?;
-    // Like `TcpListener::bind`, let a restarted node take its port while the kernel still remembers old connections.
+    bind(socket, (Ipv6Addr::UNSPECIFIED, port).into())
+}
+
+/// As `TcpListener::bind`, whose backlog is only 128.
+fn bind(socket: TcpSocket, address: SocketAddr) -> Result<TcpListener> {
+    // Let a restarted node take its port while the kernel still remembers old connections.
     socket.set_reuseaddr(true)?;
-    socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
+    socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 

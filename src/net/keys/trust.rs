@@ -20,7 +20,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
     reason = "ring has no post-quantum algorithms, but aws-lc would add a large C library to each build"
 )]
 pub fn cryptography() -> CryptoProvider {
-    ring::default_provider()
+    // A server of rustls chooses P-384 whenever it can, which takes ten times as long as X25519.
+    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
+    CryptoProvider { kx_groups, ..ring::default_provider() }
 }
 
 /// The end of the year 9999, since the Unix epoch: the last time that a certificate can name.

@@ -60,6 +60,16 @@ fn expect_refused(result: Result<Message, NetError>, why: &str) {
 }
 
 #[tokio::test]
+async fn a_handshake_uses_the_cheapest_key_exchange() {
+    let files = KeyFiles::new();
+    let (address, _server) = server_with(Some(files.keys("ours/node"))).await;
+    let connector = tokio_rustls::TlsConnector::from(files.keys("ours/client").client_config());
+    let stream = connector.connect(Role::Node.server_name(), TcpStream::connect(address).await.unwrap()).await.unwrap();
+    let group = stream.get_ref().1.negotiated_key_exchange_group().unwrap();
+    assert_eq!(group.name(), tokio_rustls::rustls::NamedGroup::X25519);
+}
+
+#[tokio::test]
 async fn links_with_keys_are_encrypted() {
     let files = KeyFiles::new();
     let (address, _server) = server_with(Some(files.keys("ours/node"))).await;
