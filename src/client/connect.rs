@@ -97,8 +97,8 @@ impl ConnectOptions {
         let nodes = look_up_until(names, deadline).await?;
 
         // The id of the cluster is not known yet. With the nil id, a client accepts nodes of any cluster.
-        let any_cluster = keelfs_proxy::ClusterClient::with_keys(nodes.clone(), Uuid::nil(), keys.clone())?;
-        let one_cluster = match choose_cluster(&any_cluster, &nodes, keys.as_ref(), deadline).await? {
+        let any_cluster = keelfs_proxy::ClusterClient::with_keys(nodes.clone(), Uuid::nil(), keys)?;
+        let one_cluster = match choose_cluster(&any_cluster, &nodes, deadline).await? {
             Some(chosen) => {
                 if let Some(warning) = chosen.warning {
                     tracing::warn!("{warning}");
@@ -109,7 +109,7 @@ impl ConnectOptions {
             // Wait until the deadline for the first answer, and use that node's cluster.
             None => {
                 let cluster = any_cluster.status(deadline).await.map_err(|_| no_response(&nodes))?.cluster;
-                keelfs_proxy::ClusterClient::with_keys(nodes, cluster, keys)?
+                any_cluster.narrowed_to(nodes, cluster)?
             }
         };
 

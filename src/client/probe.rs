@@ -8,7 +8,7 @@
 use super::error::{Error, ErrorKind, Result};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use keelfs_net::{Keys, NetError, lineage};
+use keelfs_net::{NetError, lineage};
 use keelfs_proxy::ClusterClient;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -39,19 +39,14 @@ pub struct Chosen {
 ///
 /// Fails before the deadline if waiting does not help: if the nodes belong to unrelated clusters, if none is running,
 /// or if all running nodes refuse this client.
-pub async fn choose_cluster(
-    any: &ClusterClient,
-    nodes: &[SocketAddr],
-    keys: Option<&Keys>,
-    deadline: Instant,
-) -> Result<Option<Chosen>> {
+pub async fn choose_cluster(any: &ClusterClient, nodes: &[SocketAddr], deadline: Instant) -> Result<Option<Chosen>> {
     let restart_deadline = deadline.min(Instant::now() + RESTART_TIMEOUT);
     loop {
         let probe = ClusterProbe::of(any, nodes, deadline.min(Instant::now() + ACCESS_TIMEOUT)).await;
         if let Some((cluster, warning)) = probe.choose()? {
             // Nodes that have not answered stay usable, because they may belong to the chosen cluster.
             let usable = nodes.iter().copied().filter(|node| !probe.is_in_other_cluster(node, cluster)).collect();
-            let client = ClusterClient::with_keys(usable, cluster, keys.cloned())?;
+            let client = any.narrowed_to(usable, cluster)?;
             return Ok(Some(Chosen { cluster, client, warning }));
         }
         // No node has told its cluster. A refusal by one node is no error yet while another node is silent, because the

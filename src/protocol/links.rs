@@ -109,6 +109,12 @@ impl Links {
         }
     }
 
+    /// Take over those connections of `other` that lead to this cluster.
+    pub fn take_over(&self, other: &Links) {
+        let others = other.open.lock().clone();
+        self.open.lock().extend(others.into_iter().map(|(to, link)| (to, link.narrowed_to(self.own.cluster))));
+    }
+
     /// The connection to this destination. It is created if it does not exist yet.
     pub fn link(&self, to: Destination) -> Link {
         let mut open = self.open.lock();

@@ -10,7 +10,7 @@ use crate::cli::access::{self, Change};
 use crate::cli::args::{CasArgs, ContentArgs, GivenPath, ReadArgs, WriteArgs};
 use crate::cli::output::{self, Output, with_path};
 use crate::cli::{modes, paths, resolve};
-use keelfs_client::{Client, ErrorKind, TreePath, WriteOptions};
+use keelfs_client::{Client, ErrorKind, Reader, TreePath, WriteOptions};
 use keelfs_machine::console;
 use keelfs_machine::error::{Exit, ExitError, ExitResult};
 use serde_json::json;
@@ -34,9 +34,20 @@ pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> 
     remote.with_tree(read).await
 }
 
+/// Opens the file to which a path leads. Most paths have no symbolic links, so they are looked for only after a refusal.
+async fn open(client: &Client, path: &TreePath) -> ExitResult<Reader> {
+    if !path.spelling().is_directory {
+        match client.open(path).await {
+            Err(error) if error.kind() != ErrorKind::Unavailable => {}
+            opened => return Ok(opened?),
+        }
+    }
+    Ok(client.open(paths::followed(client, "read", path).await?).await?)
+}
+
 /// Copies a file to standard output, until the file ends or the reader of the output does.
 async fn print(client: &Client, path: &TreePath) -> ExitResult {
-    let mut reader = client.open(paths::followed(client, "read", path).await?).await?;
+    let mut reader = open(client, path).await?;
     while let Some(chunk) = reader.chunk().await.map_err(|error| error.and("the output is incomplete"))? {
         let has_reader = console::raw(&chunk)?;
         if !has_reader {
@@ -47,7 +58,7 @@ async fn print(client: &Client, path: &TreePath) -> ExitResult {
 }
 
 async fn print_json(client: &Client, path: &TreePath, output: Output) -> ExitResult {
-    let mut reader = client.open(paths::followed(client, "read", path).await?).await?;
+    let mut reader = open(client, path).await?;
     if reader.size() > JSON_BYTES_MAX {
         let what = format!("{path} has {} bytes, and JSON output is limited to {JSON_BYTES_MAX}", reader.size());
         return Err(ExitError::failed(format!("{what}: read it without --json")));

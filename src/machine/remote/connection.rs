@@ -110,7 +110,7 @@ impl Remote {
         if self.chosen.get().is_some() {
             return Ok(());
         }
-        let chosen = choose_cluster(&self.initial_client, &self.nodes, self.keys.as_ref(), self.deadline()).await?;
+        let chosen = choose_cluster(&self.initial_client, &self.nodes, self.deadline()).await?;
         if let Some(Chosen { cluster, client, warning }) = chosen {
             // Of several tasks that choose at the same time, only one warns.
             self.chosen.get_or_init(|| {

@@ -17,11 +17,10 @@ use tokio::task::JoinHandle;
 use super::connection::Connection;
 use super::state::LinkState;
 use crate::handshake::{self, Hello};
-use crate::keys::PeerCertificate;
 use crate::message::{NOTHING_LISTENS, NetError};
 use crate::tls;
 use crate::tls_error::DateError;
-use crate::wire::{self, Wire};
+use crate::wire;
 
 /// Time limit of one connection attempt, whatever the deadline of the call is.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
@@ -56,15 +55,14 @@ impl LinkState {
     async fn connect(&self) -> Result<Connection, NetError> {
         let address = self.address;
         match tokio::time::timeout(CONNECT_TIME, self.connect_and_shake_hands()).await {
-            Ok(Ok((wire, certificate))) => Ok(Connection::run(wire, certificate, self.arrivals.clone())),
+            Ok(Ok(connection)) => Ok(connection),
             Ok(Err(e)) => Err(connect_error(address, &e)),
             Err(_elapsed) => Err(NetError::Connect { address, why: "no response".into() }),
         }
     }
 
-    /// Open a connection, and complete its handshakes. Also returns the server's certificate, if this process uses
-    /// certificates.
-    async fn connect_and_shake_hands(&self) -> std::io::Result<(Wire, Option<PeerCertificate>)> {
+    /// Open a connection, and complete its handshakes.
+    async fn connect_and_shake_hands(&self) -> std::io::Result<Connection> {
         let hello = Hello {
             cluster: self.own.cluster,
             node: self.own.node,
@@ -87,8 +85,9 @@ impl LinkState {
         // In TLS 1.3, `tls::connect` returns before the server has checked our certificate. If the server does not
         // accept it, the TLS error comes from the first read, which is in our own handshake. `tls::described` gives
         // such an error a readable reason.
-        handshake::connect(&mut stream, &hello, self.admission.as_deref()).await.map_err(tls::described)?;
-        Ok((wire, certificate))
+        let welcome =
+            handshake::connect(&mut stream, &hello, self.admission.as_deref()).await.map_err(tls::described)?;
+        Ok(Connection::run(wire, certificate, welcome.cluster, self.arrivals.clone()))
     }
 }
 

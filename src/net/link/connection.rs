@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::mpsc;
+use uuid::Uuid;
 
 use super::arrivals::{Arrivals, LARGE_BYTES};
 use super::calls::PendingCalls;
@@ -33,6 +34,8 @@ pub(super) struct Connection {
     pub(super) pending: Arc<PendingCalls>,
     /// The number of the next call.
     pub(super) next_call: u64,
+    /// The cluster that the server has named in the handshake.
+    pub(super) cluster: Uuid,
 }
 
 impl Connection {
@@ -41,6 +44,7 @@ impl Connection {
     pub(super) fn run(
         Wire { read, write }: Wire,
         certificate: Option<PeerCertificate>,
+        cluster: Uuid,
         arrivals: Arc<Arrivals>,
     ) -> Connection {
         let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
@@ -61,7 +65,7 @@ impl Connection {
             task_writer.close();
             task_pending.fail(why);
         });
-        Connection { queue, writer, pending, next_call: 1 }
+        Connection { queue, writer, pending, next_call: 1, cluster }
     }
 }
 

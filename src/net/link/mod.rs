@@ -29,17 +29,15 @@ mod request;
 mod state;
 
 use keelfs_base::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
-use keelfs_base::telemetry::repeated::Repeated;
-use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
+use uuid::Uuid;
 
 use crate::identity::{AdmissionCheck, Identity, NodeId};
 use crate::message::{Message, NetError, Purpose};
-use state::{IN_FLIGHT_BYTES_MAX, LinkState};
+use state::LinkState;
 
 /// A link to one address for one [`Purpose`], a kind of traffic such as heartbeats or log entries. Clones share the
 /// connection.
@@ -52,7 +50,7 @@ impl Link {
     /// A link that connects at its first call. `own` is the identity of this process. `expected` is the node that must
     /// respond at this address; with `None`, any node of the cluster may.
     pub fn new(own: Identity, address: SocketAddr, expected: Option<NodeId>, purpose: Purpose) -> Link {
-        Link::with_admission(own, address, expected, purpose, None)
+        Link { state: Arc::new(LinkState::new(own, address, expected, purpose, None)) }
     }
 
     /// A link between nodes. Nodes check each other, because a node that was removed, or has lost its disk, must not
@@ -65,27 +63,18 @@ impl Link {
         purpose: Purpose,
         admission: Arc<dyn AdmissionCheck>,
     ) -> Link {
-        Link::with_admission(own, address, Some(node), purpose, Some(admission))
+        Link { state: Arc::new(LinkState::new(own, address, Some(node), purpose, Some(admission))) }
     }
 
-    fn with_admission(
-        own: Identity,
-        address: SocketAddr,
-        expected: Option<NodeId>,
-        purpose: Purpose,
-        admission: Option<Arc<dyn AdmissionCheck>>,
-    ) -> Link {
+    /// A link like this one that accepts only this cluster. It takes over the connection, if that leads there.
+    pub fn narrowed_to(&self, cluster: Uuid) -> Link {
+        let LinkState { own, address, expected, purpose, admission, connection, arrivals, .. } = &*self.state;
+        let taken = connection.try_lock().ok().and_then(|mut open| open.take_if(|open| open.cluster == cluster));
+        let own = Identity { cluster, ..own.clone() };
         let state = LinkState {
-            own,
-            address,
-            expected,
-            purpose,
-            admission,
-            connection: Arc::default(),
-            failures: Mutex::default(),
-            refused: Repeated::default(),
-            in_flight: Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)),
-            arrivals: Arc::default(),
+            connection: Arc::new(taken.into()),
+            arrivals: arrivals.clone(),
+            ..LinkState::new(own, *address, *expected, *purpose, admission.clone())
         };
         Link { state: Arc::new(state) }
     }

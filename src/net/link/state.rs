@@ -70,6 +70,27 @@ pub(super) struct Failures {
 pub(super) struct FailuresBefore(u64);
 
 impl LinkState {
+    pub(super) fn new(
+        own: Identity,
+        address: SocketAddr,
+        expected: Option<NodeId>,
+        purpose: Purpose,
+        admission: Option<Arc<dyn AdmissionCheck>>,
+    ) -> LinkState {
+        LinkState {
+            own,
+            address,
+            expected,
+            purpose,
+            admission,
+            connection: Arc::default(),
+            failures: Mutex::default(),
+            refused: Repeated::default(),
+            in_flight: Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)),
+            arrivals: Arc::default(),
+        }
+    }
+
     pub(super) fn failures_so_far(&self) -> FailuresBefore {
         FailuresBefore(self.failures.lock().count)
     }

@@ -170,6 +170,39 @@ async fn callers_with_a_wrong_identity_are_refused_at_the_handshake() {
     try_as(identity(Some(2), 5), Some(1), Purpose::Append).await.unwrap();
 }
 
+#[tokio::test]
+async fn a_narrowed_link_keeps_only_a_connection_to_its_cluster() {
+    let (address, _server) = server().await;
+    let connected = async || {
+        // The proxy passes on only one connection.
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let any_cluster = Identity { cluster: uuid::Uuid::nil(), ..identity(None, 0) };
+        let link = Link::new(any_cluster, listener.local_addr().unwrap(), None, Purpose::Client);
+        tokio::spawn(async move {
+            let (mut from, _) = listener.accept().await?;
+            drop(listener);
+            tokio::io::copy_bidirectional(&mut from, &mut TcpStream::connect(address).await?).await
+        });
+        link.call(message(1, b"", ""), soon()).await.unwrap();
+        link
+    };
+    let own = connected().await.narrowed_to(identity(None, 0).cluster);
+    own.call(message(1, b"", ""), soon()).await.unwrap();
+    let other = connected().await.narrowed_to(uuid::Uuid::from_u128(8));
+    assert!(other.call(message(1, b"", ""), soon()).await.unwrap_err().nothing_listens());
+}
+
+#[tokio::test]
+async fn hundreds_of_callers_can_connect_before_one_is_accepted() {
+    let with_ipv6 = false;
+    let listener = listen("127.0.0.1:0".parse().unwrap(), with_ipv6).await.unwrap();
+    for _ in 0..500 {
+        // A connection stays in the backlog after its close. Beyond the backlog, `connect` would get no response.
+        let connect = TcpStream::connect(listener.local_addr().unwrap());
+        tokio::time::timeout_at(soon().into(), connect).await.unwrap().unwrap();
+    }
+}
+
 /// Nodes with different cluster ids or keys would otherwise connect to each other hundreds of times a second.
 #[tokio::test]
 async fn a_refused_link_reconnects_after_growing_pauses() {

@@ -81,6 +81,13 @@ impl ClusterClient {
         Ok(ClusterClient::from_parts(Identity { cluster, node: None, start: Start::default(), keys }, addresses, None))
     }
 
+    /// A client of only this cluster at these addresses. It takes over this client's connections to that cluster.
+    pub fn narrowed_to(&self, addresses: Vec<SocketAddr>, cluster: uuid::Uuid) -> Result<ClusterClient, NoAddress> {
+        let client = ClusterClient::with_keys(addresses, cluster, self.inner.links.own.keys.clone())?;
+        client.inner.links.take_over(&self.inner.links);
+        Ok(client)
+    }
+
     /// A client of the node in this process.
     pub fn within(server: impl LocalNode) -> ClusterClient {
         ClusterClient::from_parts(server.identity().clone(), Vec::new(), Some(Arc::new(server)))
