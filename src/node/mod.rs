@@ -403,9 +403,16 @@ impl Node {
 
     /// If this node leads, transfer leadership now. Otherwise the others would wait for an election timeout.
     async fn transfer_leadership(&self) {
-        if *self.replica.leader().borrow() == Some(self.replica.id()) {
+        if *self.replica.leader().borrow() != Some(self.replica.id()) {
+            return;
+        }
+        let transfer = async {
             self.replica.wait_for_restarted_voters().await;
-            self.replica.transfer_to_successor().await;
+            self.replica.transfer_to_successor().await
+        };
+        tokio::select! {
+            _ = transfer => {}
+            () = self.replica.until_majority_has_stopped() => {}
         }
     }
 

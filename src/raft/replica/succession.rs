@@ -18,7 +18,7 @@ use crate::peers::messages::INTRODUCE;
 use crate::storage::machine::Raft;
 use keelfs_net::{NetError, NodeId};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::time::{sleep, sleep_until};
 
 /// Watch the leader until the replica stops.
@@ -80,16 +80,20 @@ fn voters_before(parts: &Parts, leader: NodeId) -> u32 {
 
 /// Whether the process that ran on `node` at the time `last_message_at` has certainly ended.
 async fn has_ended(parts: &Parts, node: NodeId, last_message_at: Instant, timing: Timing) -> bool {
-    let Some(address) = parts.peers.address_of(node) else { return false };
-    // The response does not matter, only the connection: it is refused, or its handshake shows which process runs
-    // there.
-    let introduction = parts.admission.introduction();
-    let asked = parts.peers.ask::<_, MembersAt>((node, address), INTRODUCE, &introduction, timing.heartbeat).await;
-    let net_error = asked.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref::<NetError>());
-    if net_error.is_some_and(NetError::nothing_listens) {
+    if refuses_connections(parts, node, timing.heartbeat).await {
         return true;
     }
     // The admission records when each node's latest process has first connected. If that was after the last message,
     // the node has restarted, and the process that led is gone.
     parts.admission.appeared(node).is_some_and(|first_connected_at| first_connected_at > last_message_at)
+}
+
+/// Whether the node's machine says within this time that nothing listens at the node's address. If a process does, the
+/// handshake tells the admission which one.
+pub(super) async fn refuses_connections(parts: &Parts, node: NodeId, time: Duration) -> bool {
+    let Some(address) = parts.peers.address_of(node) else { return false };
+    let introduction = parts.admission.introduction();
+    let asked = parts.peers.ask::<_, MembersAt>((node, address), INTRODUCE, &introduction, time).await;
+    let net_error = asked.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref::<NetError>());
+    net_error.is_some_and(NetError::nothing_listens)
 }

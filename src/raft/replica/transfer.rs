@@ -5,12 +5,17 @@
 //! openraft make the successor campaign.
 
 use super::Replica;
+use super::succession::refuses_connections;
+use futures_util::future::join_all;
 use keelfs_net::NodeId;
 use keelfs_protocol::TryError;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a transfer of leadership may take.
 const TRANSFER_TIME: Duration = Duration::from_secs(3);
+/// How often a stopping leader checks whether the other voters have stopped too.
+const STOPPED_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Replica {
     /// Wait until the voters that have just restarted can vote. Call this before a transfer of leadership, which needs
@@ -24,6 +29,21 @@ impl Replica {
         let last_start = voters.into_iter().filter_map(|node| self.parts.admission.appeared(node)).max();
         if let Some(last) = last_start {
             tokio::time::sleep_until((last + self.voter_lease).into()).await;
+        }
+    }
+
+    /// Resolves when so many voters have stopped that no successor can be elected, as when the whole cluster stops.
+    pub async fn until_majority_has_stopped(&self) {
+        loop {
+            tokio::time::sleep(STOPPED_INTERVAL).await;
+            let voters = self.parts.voters();
+            let others = voters.all().into_iter().filter(|node| *node != self.parts.own);
+            let probes =
+                others.map(async |node| refuses_connections(&self.parts, node, STOPPED_INTERVAL).await.then_some(node));
+            let stopped: BTreeSet<NodeId> = join_all(probes).await.into_iter().flatten().collect();
+            if !voters.have_majority(|node| !stopped.contains(&node)) {
+                return;
+            }
         }
     }
 
