@@ -19,13 +19,16 @@ use crate::repair::dead_bodies;
 use crate::repair::scrub_progress::ScrubProgress;
 use crate::storage::machine::Raft;
 use keelfs_fs::LogIndex;
-use keelfs_log::{ReadAhead, StorageError};
+use keelfs_log::{Log, ReadAhead, StorageError};
 use keelfs_protocol::{Finding, ScrubStatus};
 use std::io;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// How often the daily pass saves its progress.
 const SAVE_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// Entries are verified in batches of about this size, because a change of threads costs more than a small entry does.
+const BATCH_ENTRIES: usize = 256;
+const BATCH_BYTES: u64 = 1 << 20;
 
 /// One pass over everything that is stored.
 pub(super) struct Pass<'s> {
@@ -60,6 +63,38 @@ enum DamageOutcome {
     Unrepaired,
     /// Nothing needs the entry or body any more, so it is not reported.
     Unneeded,
+}
+
+/// The result of verifying some entries in a row.
+#[derive(Default)]
+struct Batch {
+    /// The number and the size of the intact entries.
+    records: u64,
+    bytes: u64,
+    /// The last entry that was read, if the batch has ended early: at [`BATCH_BYTES`], or at `damage`.
+    stopped_after: Option<u64>,
+    damage: Option<StorageError>,
+}
+
+impl Batch {
+    /// Verify these entries. This blocks.
+    fn verify(log: &Log, indexes: &[u64], ahead: &mut ReadAhead) -> Batch {
+        let mut batch = Batch::default();
+        for &index in indexes {
+            match log.verify_with_read_ahead(index, ahead) {
+                Ok(bytes) => {
+                    batch.records += 1;
+                    batch.bytes += bytes;
+                }
+                Err(damage) => batch.damage = Some(damage),
+            }
+            if batch.damage.is_some() || batch.bytes >= BATCH_BYTES {
+                batch.stopped_after = Some(index);
+                break;
+            }
+        }
+        batch
+    }
 }
 
 impl Pass<'_> {
@@ -133,34 +168,33 @@ impl Pass<'_> {
         let is_daily_pass = matches!(self.kind, PassKind::Daily { .. });
         let mut saved_at = Instant::now();
         while let Some(index) = next.filter(|index| *index <= last) {
-            next = log.next_stored(index + 1);
             if is_daily_pass && saved_at.elapsed() >= SAVE_PROGRESS_INTERVAL {
                 self.save_progress(self.progress_at(index)).await;
                 saved_at = Instant::now();
             }
-            if !is_needed(self.parts, index) {
-                continue;
-            }
+
+            let stored = std::iter::successors(Some(index), |index| log.next_stored(index + 1));
+            let mut indexes: Vec<u64> = stored.take_while(|index| *index <= last).take(BATCH_ENTRIES).collect();
+            let end = indexes.last().copied().unwrap_or(index);
+            indexes.retain(|index| is_needed(self.parts, *index));
 
             // The buffer `ahead` moves to the blocking thread, and comes back with the result.
             let reading = log.clone();
-            let read = blocking(move || {
-                let verified = reading.verify_with_read_ahead(index, &mut ahead);
-                Ok((ahead, verified))
-            });
-            let verified;
-            (ahead, verified) = read.await?;
+            let batch;
+            (batch, ahead) = blocking(move || Ok((Batch::verify(&reading, &indexes, &mut ahead), ahead))).await?;
+            next = log.next_stored(batch.stopped_after.unwrap_or(end) + 1);
 
-            match verified {
-                Ok(bytes) => {
-                    self.pace(bytes).await;
-                    let mut status = self.shared.status.lock();
-                    status.records += 1;
-                    status.bytes += bytes;
-                }
-                Err(damage) => {
-                    self.handle_damage(index, damage).await;
-                }
+            self.pace(batch.bytes).await;
+            {
+                let mut status = self.shared.status.lock();
+                status.records += batch.records;
+                status.bytes += batch.bytes;
+            }
+            // The entry may have been freed while the batch was read.
+            if let Some((index, damage)) = batch.stopped_after.zip(batch.damage)
+                && is_needed(self.parts, index)
+            {
+                self.handle_damage(index, damage).await;
             }
         }
         Ok(())
