@@ -20,6 +20,10 @@ pub fn block_on<T>(future: impl Future<Output = ExitResult<T>>) -> ExitResult<T>
 /// several threads, these tasks would spend longer on waking each other than on their work. Disk I/O and long
 /// computations still run on other threads. The user can ask for more threads with `TOKIO_WORKER_THREADS`.
 pub fn block_on_one_thread<T>(future: impl Future<Output = ExitResult<T>>) -> ExitResult<T> {
+    // Both return free pages to the system to stay within their memory, and the kernel would fill these gaps again to
+    // make huge pages. If the call is forbidden, as by a seccomp filter, the process only needs more memory.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+
     // Even one thread needs the multi-threaded runtime, because the other kind does not support `block_in_place`.
     let mut builder = Builder::new_multi_thread();
     if std::env::var_os(THREADS_VARIABLE).is_none() {

@@ -13,3 +13,5 @@ python3 "$SOURCES/load/mount_memory.py"
 
 used_kib=$(awk '$1 == "VmRSS:" { print $2 }' "/proc/$reader/status")
 [ "$used_kib" -le $(((256 * 5 / 4 + 128) * 1024)) ]
+# Otherwise the kernel would fill the gaps in the heap again within minutes.
+grep -q '^THP_enabled:\s*0$' "/proc/$reader/status"
