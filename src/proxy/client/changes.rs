@@ -151,6 +151,12 @@ impl Changes {
         !has_all_changed && !objects.iter().any(|object| self.objects.has_changed(object, since))
     }
 
+    /// As [`Changes::are_untouched`], but own changes that are still in flight do not count.
+    pub(super) fn are_untouched_but_in_flight(&self, objects: &[Object], since: u64) -> bool {
+        let is_written = |object: &Object| matches!(object, Object::Inode(ino) if self.files.last_change(ino) > since);
+        !objects.iter().any(|object| self.objects.last_change(object) > since || is_written(object))
+    }
+
     pub(super) fn has_write_in_flight(&self, file: Ino) -> bool {
         self.files.in_flight.contains_key(&file)
     }
@@ -193,8 +199,11 @@ impl<T: Clone + Eq + Hash> ChangeTimes<T> {
 
     /// Whether the item has changed after the time `since`, or has an own change in flight.
     fn has_changed(&self, item: &T, since: u64) -> bool {
-        let last_change = self.last.get(item).copied().unwrap_or(self.all_changed_at);
-        last_change > since || self.in_flight.contains_key(item)
+        self.last_change(item) > since || self.in_flight.contains_key(item)
+    }
+
+    fn last_change(&self, item: &T) -> u64 {
+        self.last.get(item).copied().unwrap_or(self.all_changed_at)
     }
 
     fn change_all(&mut self, now: u64) {

@@ -146,7 +146,7 @@ impl ProxyParts {
 
         let sequence = session.begin(deadline).await.ok_or(Failure::Backlog)?;
         let request = sequence.request(credentials, command.clone());
-        let own_change = self.cache.get().map(|cache| cache.begin_change(&request));
+        let own_change = self.cache.get().map(|cache| cache.begin_change(&request, body));
         let sent = since_boot();
         let executed = self.client.submit_paced(&request, body, place, deadline).await;
 
@@ -158,7 +158,9 @@ impl ProxyParts {
             *session.confirmed.lock() = sent;
         }
         match own_change {
-            Some(change) if is_every_try_over(&executed) => change.complete(),
+            Some(change) if is_every_try_over(&executed) => {
+                change.complete(executed.as_ref().ok().and_then(|executed| executed.outcome.as_ref().ok()))
+            }
             // Dropping the change without `complete` ends the cache's lease. Otherwise a try that is executed later
             // would outdate cached answers unnoticed, because the node sends no invalidations for this client's own
             // commands.

@@ -26,7 +26,7 @@
 //! * **Client lease.** A client with a lease may cache its node's answers until it is told to drop them ([`clients`]).
 //!   The client's lease lies within that of its node.
 //! * **Own changes.** A client is not told about its own commands. It caches nothing that they touch until it has their
-//!   replies. If it cannot tell whether a command was executed, it ends its lease.
+//!   replies, and may then cache what these say. If it cannot tell whether a command was executed, it ends its lease.
 //!
 //! A holder that dies delays changes once, for the rest of its lease. An orderly stop returns the lease.
 //!

@@ -13,7 +13,8 @@ use super::parts::{Cache, Lease};
 use super::values::{Cached, Key, Value};
 use bytes::Bytes;
 use keelfs_base::bugs::{self, Bug};
-use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal, syntax};
+use keelfs_fs::syntax::{self, Virtual};
+use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal};
 use keelfs_protocol::LeasedAnswer;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -52,6 +53,15 @@ impl Cache {
             Query::Xattr { ino, name } if syntax::virtual_name(name).is_none() => {
                 let names = self.current_answer(&lease, &Query::ListXattrs { ino: *ino })?;
                 (names == Ok(Answer::Bytes(Bytes::new()))).then_some(Err(Refusal::NoSuchXattr))
+            }
+            Query::Xattr { ino, name }
+                if syntax::virtual_name(name).and_then(Virtual::named) == Some(Virtual::Version) =>
+            {
+                let Ok(Answer::Attributes(found)) = self.current_answer(&lease, &Query::Attributes { ino: *ino })?
+                else {
+                    return None;
+                };
+                Some(Ok(Answer::Bytes(found.version.0.to_string().into())))
             }
             _ => None,
         }

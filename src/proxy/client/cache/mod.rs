@@ -13,14 +13,15 @@
 //! each invalidation to the front end ([`OnDrop`]).
 //!
 //! `parts` defines the [`Cache`], and `values` what it stores. `answers` stores and finds answers. They are outdated by
-//! the node's invalidations (`renewals`), and by the client's own commands (`own_changes`). `guard` tells the front end
-//! how long the kernel may cache an answer.
+//! the node's invalidations (`renewals`), and by the client's own commands (`own_changes`), whose `replies` update some of
+//! them. `guard` tells the front end how long the kernel may cache an answer.
 
 mod answers;
 mod guard;
 mod own_changes;
 mod parts;
 mod renewals;
+mod replies;
 mod values;
 
 pub(crate) use answers::CacheFill;

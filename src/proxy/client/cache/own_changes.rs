@@ -5,7 +5,7 @@
 //!
 //! So the client works out what such a command *touches*: the inodes and names that it changes, or for a write, the
 //! file's attributes and the written range. All answers about these count as outdated from before the command is sent
-//! until after its reply ([`OwnChange`]). The reply itself is never cached.
+//! until after its reply ([`OwnChange`]). Some [replies](super::replies) are cached.
 //!
 //! The *front end*, such as a mount, passes answers on to the kernel, which caches them too. So each own change is
 //! also reported to the front end, through its callback `Cache::on_drop`, which drops the answers there.
@@ -13,16 +13,22 @@
 //! With write-behind, the front end also gets answers that bypass the cache: they come from the *shadow*, the client's
 //! in-memory copy of the inodes that are delegated to it. The changes of those inodes are reported in the same way.
 
+use super::answers::CacheFill;
 use super::parts::{Cache, EVERYTHING, Lease};
+use super::replies::Earlier;
 use crate::client::changes::Touch;
+use bytes::Bytes;
 use keelfs_base::bugs::{self, Bug};
-use keelfs_fs::{Ino, Object, Request, Sequence, SessionId};
+use keelfs_fs::{Attributes, Ino, Object, Reply, Request, Sequence, SessionId};
 
 /// A command of this client that is in flight. End it with [`OwnChange::complete`] if its outcome is known.
 pub(crate) struct OwnChange<'a> {
     cache: &'a Cache,
     touches: Vec<Touch>,
     outcome: Outcome,
+    /// The answers that the reply can update, and the attributes in the reply.
+    earlier: Option<Earlier>,
+    changed: Option<Attributes>,
 }
 
 /// What is known about a command when its [`OwnChange`] is dropped.
@@ -38,20 +44,21 @@ enum Outcome {
 impl Cache {
     /// Outdate what an own command touches, as long as the returned [`OwnChange`] exists. Call this before
     /// sending the request.
-    pub(crate) fn begin_change(&self, request: &Request) -> OwnChange<'_> {
+    pub(crate) fn begin_change(&self, request: &Request, body: &Bytes) -> OwnChange<'_> {
         let mut touches = Touch::of(&request.command);
         let mut lease = self.lease.write();
         let after_command = (request.session, Sequence(request.sequence.0 + 1));
         // Advance `Lease::next_sequence` past this command. Concurrent commands can get here in any order, so keep
         // the greater pair. That is the newer one, also across sessions, because a later session has a higher id.
         lease.next_sequence = lease.next_sequence.max(Some(after_command));
+        let earlier = self.earlier_answers(&lease, &request.command, body);
         self.report_own_change(&lease, &touches);
         lease.changes.begin(&touches);
         // A deliberate bug that the tests must find: answers may be cached again while the command is in flight.
         if bugs::is_enabled(Bug::WriterNotInvalidated) {
             lease.changes.end(&std::mem::take(&mut touches));
         }
-        OwnChange { cache: self, touches, outcome: Outcome::Unknown }
+        OwnChange { cache: self, touches, outcome: Outcome::Unknown, earlier, changed: None }
     }
 
     /// Outdate what a queued change of write-behind touches. It counts as in flight until [`Cache::end_queued`].
@@ -64,7 +71,7 @@ impl Cache {
     /// End queued changes, which the cluster has confirmed, or which were given up.
     pub(crate) fn end_queued(&self, touches: Vec<Touch>) {
         // They end like any other own change, by the `drop` of an `OwnChange`.
-        drop(OwnChange { cache: self, touches, outcome: Outcome::Known });
+        drop(OwnChange { cache: self, touches, outcome: Outcome::Known, earlier: None, changed: None });
     }
 
     /// Tell the front end to drop what the shadow has answered about these inodes.
@@ -104,7 +111,10 @@ impl Cache {
 
 impl OwnChange<'_> {
     /// End the change, whose command was executed, or certainly will not be. The rest happens in `drop`.
-    pub(crate) fn complete(mut self) {
+    pub(crate) fn complete(mut self, reply: Option<&Reply>) {
+        if let Some(Reply::Attributes(changed)) = reply {
+            self.changed = Some(*changed);
+        }
         if !self.touches.is_empty() {
             // Tell the front end a second time, because the shadow may have answered since `begin_change`. This command
             // has bypassed the shadow, so that answer lacks its effect. The write lock waits for each `CacheGuard`, and
@@ -121,7 +131,13 @@ impl Drop for OwnChange<'_> {
             return;
         }
         let mut lease = self.cache.lease.write();
+        if let Some(earlier) = &mut self.earlier {
+            earlier.keep_undisturbed(&lease);
+        }
         lease.changes.end(&self.touches);
+        if let (Some(node), Some(earlier), Some(changed)) = (lease.node, self.earlier.take(), self.changed) {
+            self.cache.store_reply(CacheFill { node, requested_at: lease.changes.now }, earlier, changed);
+        }
         // `lease.changes` records when each object was last touched, and must stay bounded. A full record is emptied by
         // counting everything as touched. Each renewal of the lease checks for that, but a client without a lease gets
         // no renewals. So check here too.

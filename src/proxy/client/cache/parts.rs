@@ -34,6 +34,12 @@ const BYTES_PER_TOUCHED: u64 = 1024;
 /// first use: `find` lists a whole directory before it looks at the first file.
 const HOT_PART: f64 = 0.5;
 
+/// The cache consists of shards with a lock each, and refuses a value above half a shard. So a shard gets at least
+/// about this size, whatever the number of processors.
+const SHARD_BYTES: u64 = 16 << 20;
+/// More shards would not help: a mount has only a few threads.
+const SHARDS_MAX: u64 = 8;
+
 /// Tells the front end which objects were touched; `None`: everything. It is called before the client confirms the
 /// invalidation to its node.
 pub type OnDrop = Box<dyn Fn(Option<&[Object]>) + Send + Sync>;
@@ -100,6 +106,7 @@ impl Cache {
         let options = OptionsBuilder::new()
             .weight_capacity(bytes_max)
             .estimated_items_capacity(bytes_max as usize / (2 * ANSWER_BYTES))
+            .shards((bytes_max / SHARD_BYTES).clamp(1, SHARDS_MAX) as usize)
             .hot_allocation(HOT_PART)
             .build()
             .expect("both capacities are set");

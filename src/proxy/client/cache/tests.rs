@@ -1,9 +1,12 @@
 use super::own_changes::OwnChange;
 use super::values::ANSWER_BYTES;
 use super::*;
+use crate::client::contents::Needs;
 use bytes::Bytes;
-use keelfs_fs::{Answer, Command, ExpiryChange, Ino, Object, Query, Refusal, Request};
-use keelfs_protocol::{Invalidation, LeasedAnswer, Renewal};
+use keelfs_fs::{
+    Answer, Attributes, Command, ExpiryChange, Ino, LogIndex, Object, Query, Refusal, Reply, Request, State,
+};
+use keelfs_protocol::{FileRange, Head, Invalidation, LeasedAnswer, Renewal};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
@@ -26,7 +29,10 @@ fn is_kept(cache: &Cache, fill: CacheFill) -> bool {
 }
 
 fn change(cache: &Cache) -> OwnChange<'_> {
-    cache.begin_change(&Request::sessionless(Command::SetExpiry { ino: Ino(2), expiry: ExpiryChange::Keep }))
+    cache.begin_change(
+        &Request::sessionless(Command::SetExpiry { ino: Ino(2), expiry: ExpiryChange::Keep }),
+        &Bytes::new(),
+    )
 }
 
 #[test]
@@ -37,12 +43,55 @@ fn nothing_that_an_own_change_touches_is_kept_until_its_reply() {
     let (first, second) = (change(&cache), change(&cache));
     assert_eq!(drops.try_iter().last(), Some(Some(vec![Object::Inode(Ino(2))])), "the kernel drops it too");
     assert!(cache.answer(&QUERY).is_none());
-    first.complete();
+    first.complete(None);
     let during = cache.begin_fill().unwrap();
     assert!(!is_kept(&cache, during), "the second one is in flight");
-    second.complete();
+    second.complete(None);
     assert!(!is_kept(&cache, during), "this answer may be from before the change");
     assert!(is_kept(&cache, cache.begin_fill().unwrap()));
+}
+
+/// Holds [V1].
+#[test]
+fn the_reply_to_a_swap_is_cached_unless_another_change_may_have_followed() {
+    const FILE: Ino = Ino(2);
+    let version = Query::Xattr { ino: FILE, name: "user.keelfs.version".into() };
+    let range = FileRange { ino: FILE, offset: 0, length: 4096 };
+    let Ok(Answer::Attributes(root)) = State::new().answer(&Query::Attributes { ino: Ino::ROOT }) else { panic!() };
+    let file = |version| Attributes { ino: FILE, size: 3, version: LogIndex(version), ..root };
+
+    let after_swap = |meanwhile: fn(&Cache)| {
+        let cache = Cache::new(1 << 20, Box::new(|_| ()));
+        assert!(renew(&cache, true));
+        let (answer, dependencies) = (Ok(Answer::Attributes(file(5))), Some(vec![Object::Inode(FILE)]));
+        let fetched = LeasedAnswer { answer, dependencies, without_xattrs: Vec::new() };
+        cache.store_answer(cache.begin_fill().unwrap(), &Query::Attributes { ino: FILE }, &fetched);
+
+        let swap = Command::Replace { ino: FILE, expected: LogIndex(5), expiry: ExpiryChange::Keep, length: 3 };
+        let swap = cache.begin_change(&Request::sessionless(swap), &"new".into());
+        meanwhile(&cache);
+        swap.complete(Some(&Reply::Attributes(file(6))));
+        (cache.answer(&version), cache.read(range, Needs::BytesAndHead).map(|(_, bytes)| bytes))
+    };
+    assert_eq!(after_swap(|_| ()), (Some(Ok(Answer::Bytes("6".into()))), Some("new".into())));
+    let disturbances: [fn(&Cache); 3] = [
+        |cache| cache.lease.write().changes.touch(&[Object::Inode(FILE)]),
+        |cache| change(cache).complete(None),
+        |cache| assert!(renew(cache, true)),
+    ];
+    for disturbance in disturbances {
+        assert_eq!(after_swap(disturbance), (None, None));
+    }
+}
+
+#[test]
+fn the_smallest_cache_keeps_pieces_of_files() {
+    let cache = Cache::new(1 << 20, Box::new(|_| ()));
+    assert!(renew(&cache, true));
+    let piece = FileRange { ino: Ino(2), offset: 0, length: 128 << 10 };
+    let head = Head { version: LogIndex(1), size: piece.length.into() };
+    cache.store_bytes(cache.begin_fill().unwrap(), piece, head, &vec![0; piece.length as usize], &[]);
+    assert!(cache.read(piece, Needs::Bytes).is_some());
 }
 
 #[test]

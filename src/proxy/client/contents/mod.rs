@@ -174,6 +174,13 @@ impl Cache {
         matches!(last_miss, Some(Value::Miss { file_bytes, .. }) if *file_bytes <= self.entries.capacity() / 2)
     }
 
+    /// Cache the whole content of a file, if it fits into one piece.
+    pub(super) fn store_whole_file(&self, fill: CacheFill, ino: Ino, head: Head, bytes: &[u8], objects: &[Object]) {
+        if head.size <= PIECE_BYTES {
+            self.store_bytes(fill, FileRange { ino, offset: 0, length: PIECE_BYTES as u32 }, head, bytes, objects);
+        }
+    }
+
     /// Cache the response to a read of this range. `objects` are the dependencies of the response.
     pub(crate) fn store_bytes(&self, fill: CacheFill, range: FileRange, head: Head, bytes: &[u8], objects: &[Object]) {
         let dependencies = Arc::<[Object]>::from(objects);
