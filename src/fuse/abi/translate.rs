@@ -14,6 +14,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub const GENERATION: Generation = Generation(0);
 /// The block size that `stat(2)` recommends for IO, in bytes. A large one saves requests to the cluster.
 const BLOCK_BYTES: u32 = 64 << 10;
+/// The same for an empty file, such as the target of `cp`. Each write is a log entry, so writers should send much at
+/// once. In other files, this size would make programs with buffers read far more than they need.
+const EMPTY_FILE_BLOCK_BYTES: u32 = 512 << 10;
 /// The unit of `st_blocks`, in bytes.
 const STAT_BLOCK_BYTES: u64 = 512;
 const NANOS_PER_SECOND: u32 = 1_000_000_000;
@@ -73,7 +76,7 @@ pub fn file_attr(attributes: &Attributes) -> FileAttr {
         uid: attributes.uid,
         gid: attributes.gid,
         rdev: attributes.rdev,
-        blksize: BLOCK_BYTES,
+        blksize: if attributes.size == 0 { EMPTY_FILE_BLOCK_BYTES } else { BLOCK_BYTES },
         flags: 0,
     }
 }
