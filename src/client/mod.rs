@@ -92,4 +92,5 @@ pub use {
     read::ATTEMPTS,
     remove::remove_entry,
     snapshot::{Existing, OptionNames},
+    write::KnownDirectory,
 };

@@ -28,16 +28,23 @@ impl NewMode {
 impl Client {
     /// The mode to send for a file in this directory. The commands that write a whole file apply no umask.
     pub(super) async fn mode_in(&self, directory: Ino, mode: NewMode) -> Result<u32, Failure> {
+        let is_acl_relevant = self.apply_umask(mode, true) != self.apply_umask(mode, false);
+        let has_default_acl = is_acl_relevant && self.has_default_acl(directory).await?;
+        Ok(self.apply_umask(mode, has_default_acl))
+    }
+
+    pub(super) fn apply_umask(&self, mode: NewMode, has_default_acl: bool) -> u32 {
         match mode {
-            NewMode::Masked(mode) if mode & self.umask != 0 => {
-                match self.xattr(directory, AclKind::Default.name().into()).await {
-                    Ok(Some(_)) => Ok(mode),
-                    // After a refusal, as for a removed directory, the write fails too, and has the better message.
-                    Ok(None) | Err(Failure::Refused(_)) => Ok(mode & !self.umask),
-                    Err(failure) => Err(failure),
-                }
-            }
-            NewMode::Masked(mode) | NewMode::Exact(mode) => Ok(mode),
+            NewMode::Masked(mode) if !has_default_acl => mode & !self.umask,
+            NewMode::Masked(mode) | NewMode::Exact(mode) => mode,
+        }
+    }
+
+    pub(super) async fn has_default_acl(&self, directory: Ino) -> Result<bool, Failure> {
+        match self.xattr(directory, AclKind::Default.name().into()).await {
+            // After a refusal, as for a removed directory, the write fails too, and has the better message.
+            Err(Failure::Refused(_)) => Ok(false),
+            acl => Ok(acl?.is_some()),
         }
     }
 }

@@ -38,6 +38,14 @@ pub struct WriteOptions {
     /// Without a `ttl`, an existing file loses its expiry.
     resets_expiry: bool,
     mode: Option<NewMode>,
+    directory: Option<KnownDirectory>,
+}
+
+/// What a write must know of its directory. A caller that writes many files there saves two queries for each.
+#[derive(Clone, Copy, Debug)]
+pub struct KnownDirectory {
+    ino: Ino,
+    has_default_acl: bool,
 }
 
 impl WriteOptions {
@@ -72,6 +80,12 @@ impl WriteOptions {
     #[doc(hidden)]
     pub fn new_mode(self, mode: NewMode) -> WriteOptions {
         WriteOptions { mode: Some(mode), ..self }
+    }
+
+    /// The directory of the written path, if the caller knows it.
+    #[doc(hidden)]
+    pub fn directory(self, directory: Option<KnownDirectory>) -> WriteOptions {
+        WriteOptions { directory, ..self }
     }
 }
 
@@ -216,6 +230,13 @@ impl Client {
         }
     }
 
+    /// Look up a directory for [`WriteOptions::directory`].
+    #[doc(hidden)]
+    pub async fn known_directory(&self, path: &TreePath) -> Result<KnownDirectory, Failure> {
+        let ino = self.resolve(path).await?.ino;
+        Ok(KnownDirectory { ino, has_default_acl: self.has_default_acl(ino).await? })
+    }
+
     /// The file to copy, and how to copy it.
     async fn find_source(&self, path: &TreePath) -> Result<(Attributes, CopyMethod)> {
         let file = self.resolve(path).await?;
@@ -242,11 +263,16 @@ impl Client {
         let keeps_expiry = options.ttl.is_none() && !options.resets_expiry;
         let expiry = if keeps_expiry { ExpiryChange::Keep } else { expiry(options.ttl)? };
         let expected = options.version.map_or(Expected::Anything, |version| Expected::Version(LogIndex(version)));
-        let location = self.locate(path).await?;
-        let mode = match expected {
+        let location = match options.directory {
+            Some(directory) => Location { parent: directory.ino, name: path.parent_and_name()?.1 },
+            None => self.locate(path).await?,
+        };
+        let new_mode = options.mode.unwrap_or(NewMode::DEFAULT);
+        let mode = match (expected, options.directory) {
             // This write cannot create the file, so save the query for its mode.
-            Expected::Version(LogIndex(1..)) => OWNERS_BITS,
-            _ => self.mode_in(location.parent, options.mode.unwrap_or(NewMode::DEFAULT)).await?,
+            (Expected::Version(LogIndex(1..)), _) => OWNERS_BITS,
+            (_, Some(directory)) => self.apply_umask(new_mode, directory.has_default_acl),
+            (_, None) => self.mode_in(location.parent, new_mode).await?,
         };
         let to = WriteTarget { location, expected, expiry, mode };
         let written = match source {

@@ -5,7 +5,7 @@ use super::copier::Copier;
 use crate::cli::args::copy_path::Endpoint;
 use crate::cli::modes::hidden_beside;
 use crate::cli::paths;
-use keelfs_client::DirEntry;
+use keelfs_client::{DirEntry, KnownDirectory};
 use keelfs_fs::{Attributes, FileKind, Ino, Timestamp};
 use keelfs_fuse::table::mounts;
 use keelfs_machine::error::{Context, ExitError, ExitResult};
@@ -138,6 +138,13 @@ impl Copier<'_> {
                 made => Ok(made.map_err(|error| error.during("create", endpoint))?),
             },
         }
+    }
+
+    /// What writes must know of this directory. `None` if it is on this machine.
+    pub async fn known_directory(&self, endpoint: &Endpoint) -> ExitResult<Option<KnownDirectory>> {
+        let Endpoint::Tree(path) = endpoint else { return Ok(None) };
+        let found = self.tree.known_directory(path).await;
+        found.map(Some).map_err(|failure| ExitError::call("read", endpoint, &failure))
     }
 
     /// Fails unless the file that already has the name of a new directory is a directory too.

@@ -21,8 +21,9 @@ use copier::Copier;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use item::{FileInfo, Links};
+use keelfs_base::limits::within_open_files;
 use keelfs_base::text::size;
-use keelfs_client::{NewMode, WriteOptions};
+use keelfs_client::{KnownDirectory, NewMode, WriteOptions};
 use keelfs_fs::FileKind;
 use keelfs_machine::console::{Progress, warn};
 use keelfs_machine::error::{Context, Exit, ExitError, ExitResult};
@@ -31,8 +32,14 @@ use preserve::Preserved;
 use serde_json::json;
 use std::collections::HashMap;
 
-/// How many files and directories are copied at the same time.
-const AT_ONCE: usize = 16;
+/// How many files and directories are copied at the same time, if the limit of open files allows that.
+const AT_ONCE: usize = 256;
+/// Each of them may take two descriptors, and the connections need some too.
+const OPEN_FILES_DIVISOR: usize = 4;
+/// A file counts as one more for each so many bytes, up to [`WEIGHT_MAX`], so that large files fill neither the memory
+/// nor a slow link.
+const WEIGHT_BYTES: u64 = 16 << 10;
+const WEIGHT_MAX: usize = AT_ONCE / 16;
 /// After so many errors, the rest is not tried.
 const ERRORS_MAX: usize = 100;
 
@@ -49,6 +56,15 @@ struct CopyTask {
     /// The inode of the directory into which the source argument is copied, if both are in the same tree. In
     /// `cp -r :/a :/a/b`, the walk through `/a` meets that directory, and must not copy it into itself.
     top_target_ino: Option<u64>,
+    /// The directory of `to`, if that is in the tree and was looked up.
+    directory: Option<KnownDirectory>,
+}
+
+impl CopyTask {
+    /// How much of [`AT_ONCE`] the task takes.
+    fn weight(&self) -> usize {
+        WEIGHT_MAX.min(1 + (self.item.size / WEIGHT_BYTES) as usize)
+    }
 }
 
 /// The result of a [`CopyTask`]. A symbolic link counts as a file of 0 bytes.
@@ -224,23 +240,27 @@ impl Copier<'_> {
             }
             _ => None,
         };
-        Ok(CopyTask { from, to, item, is_named, top_target_ino })
+        Ok(CopyTask { from, to, item, is_named, top_target_ino, directory: None })
     }
 
     /// Runs these tasks, and the tasks for all entries below them.
     async fn run(&self, mut waiting: Vec<CopyTask>, copied: &mut Copied) -> ExitResult {
         let mut running = FuturesUnordered::new();
+        let mut running_weight = 0;
+        let weight_max = within_open_files(AT_ONCE, OPEN_FILES_DIVISOR);
         let mut progress = Progress::new();
         loop {
-            while running.len() < AT_ONCE
+            while running_weight < weight_max
                 && let Some(task) = waiting.pop()
             {
+                running_weight += task.weight();
                 running.push(async move {
                     let result = self.copy(&task).await;
                     (task, result)
                 });
             }
             let Some((task, result)) = running.next().await else { return Ok(()) };
+            running_weight -= task.weight();
             match result {
                 Ok(TaskOutcome::File { bytes }) => {
                     copied.files += 1;
@@ -269,7 +289,7 @@ impl Copier<'_> {
 
     /// Runs one task. A directory is only created and listed here: its entries become new tasks.
     async fn copy(&self, task: &CopyTask) -> ExitResult<TaskOutcome> {
-        let CopyTask { from, to, item, is_named, top_target_ino } = task;
+        let CopyTask { from, to, item, is_named, top_target_ino, .. } = task;
         match item.kind {
             FileKind::Directory => {
                 if *top_target_ino == Some(item.ino) {
@@ -281,6 +301,7 @@ impl Copier<'_> {
                     self.make_directory(to, item, Links::Keep).await?;
                 }
                 let preserved = self.preserved(from, item).await?;
+                let directory = self.known_directory(to).await?;
                 let entries = self.entries(from).await?.into_iter();
                 let task_for_entry = |(name, item): (Vec<u8>, FileInfo)| CopyTask {
                     from: from.entry(&name),
@@ -288,10 +309,11 @@ impl Copier<'_> {
                     item,
                     is_named: false,
                     top_target_ino: *top_target_ino,
+                    directory,
                 };
                 Ok(TaskOutcome::Directory { entries: entries.map(task_for_entry).collect(), preserved })
             }
-            FileKind::File => Ok(TaskOutcome::File { bytes: self.copy_file(from, to, item, *is_named).await? }),
+            FileKind::File => Ok(TaskOutcome::File { bytes: self.copy_file(task).await? }),
             FileKind::Symlink if self.recursive => {
                 self.copy_link(from, to).await?;
                 Ok(TaskOutcome::File { bytes: 0 })
@@ -304,14 +326,15 @@ impl Copier<'_> {
     }
 
     /// Copies a regular file, and returns its size.
-    async fn copy_file(&self, from: &Endpoint, to: &Endpoint, item: &FileInfo, is_named: bool) -> ExitResult<u64> {
+    async fn copy_file(&self, task: &CopyTask) -> ExitResult<u64> {
+        let CopyTask { from, to, item, is_named, directory, .. } = task;
         let to = match (from, to) {
-            (Endpoint::Tree(from), Endpoint::Local(to)) => return self.download(from, to, item, is_named).await,
+            (Endpoint::Tree(from), Endpoint::Local(to)) => return self.download(from, to, item, *is_named).await,
             (_, Endpoint::Tree(to)) => to,
             (Endpoint::Local(_), Endpoint::Local(_)) => unreachable!("`cp` refuses two paths of this machine"),
         };
         let preserved = self.preserved(from, item).await?;
-        let options = WriteOptions::new().new_mode(NewMode::of_copy(self.first_mode(item)));
+        let options = WriteOptions::new().new_mode(NewMode::of_copy(self.first_mode(item))).directory(*directory);
         let write = match from {
             Endpoint::Local(path) => self.tree.write_from(to, Input::open(path)?, options).boxed_local(),
             Endpoint::Tree(from) => self.tree.copy(from, to, options).boxed_local(),
