@@ -23,6 +23,8 @@ use tokio_util::task::TaskTracker;
 
 /// How many entries of a directory are requested at a time.
 const PAGE_ENTRIES: u32 = 1000;
+/// How many directories a walk lists at the same time. So many full pages still pass a slow link within the timeout.
+pub(crate) const DIRECTORIES_AT_ONCE: usize = 16;
 
 /// A client of one cluster.
 ///

@@ -6,11 +6,11 @@
 //! A *folder for temporary files* is a directory with a `default-ttl` such as `1h inside`. A file that is created below
 //! the folder or moved there is a *temporary file*: it expires, unless it is moved out of the folder.
 
-use super::calls::{Client, Pages};
+use super::calls::{Client, DIRECTORIES_AT_ONCE, Pages};
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
 use bytes::Bytes;
-use futures_util::future::OptionFuture;
+use futures_util::future::{OptionFuture, try_join_all};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use keelfs_fs::{Attributes, Command, ExpiryChange, FileKind, Ino, Refusal, syntax};
 use keelfs_proxy::{Failure, ask};
@@ -81,7 +81,7 @@ impl Client {
         Ok(all)
     }
 
-    /// Visit `top`, and then the entries of one directory after the other. What is deleted meanwhile is left out.
+    /// Visit `top`, and then the entries of all directories below it. What is deleted meanwhile is left out.
     async fn walk_expiring(&self, top: &TreePath) -> Result<Vec<Expiring>, Failure> {
         let mut all = Vec::new();
         let mut unlisted_directories = Vec::new();
@@ -94,10 +94,17 @@ impl Client {
             let expiries: Vec<Option<Expiring>> = reads.buffer_unordered(FILES_AT_ONCE).try_collect().await?;
             all.extend(expiries.into_iter().flatten());
 
-            // The entries of another directory are the next batch.
-            let Some((path, directory)) = unlisted_directories.pop() else { return Ok(all) };
-            let entries = unless_deleted(self.entries(directory.ino, usize::MAX).await)?;
-            batch = entries.into_iter().map(|entry| (path.join(entry.name.as_bytes()), entry.attributes)).collect();
+            // The entries of some other directories are the next batch.
+            if unlisted_directories.is_empty() {
+                return Ok(all);
+            }
+            let next = unlisted_directories.split_off(unlisted_directories.len().saturating_sub(DIRECTORIES_AT_ONCE));
+            let listings = next.into_iter().map(async |(path, directory)| {
+                let entries = unless_deleted(self.entries(directory.ino, usize::MAX).await)?;
+                let with_paths = entries.into_iter().map(|entry| (path.join(entry.name.as_bytes()), entry.attributes));
+                Ok::<Vec<_>, Failure>(with_paths.collect())
+            });
+            batch = try_join_all(listings).await?.concat();
         }
     }
 

@@ -4,8 +4,10 @@
 //! that was deleted after the snapshot would appear, one that was edited would change, and one that was created would
 //! disappear.
 
+use crate::calls::DIRECTORIES_AT_ONCE;
 use crate::{Client, Result, TreePath};
-use keelfs_fs::{Attributes, DirectoryEntry, FileKind, Refusal};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use keelfs_fs::{Attributes, DirectoryEntry, FileKind, Ino, Refusal};
 use keelfs_proxy::Failure;
 use std::collections::{BTreeMap, HashMap};
 
@@ -82,20 +84,23 @@ impl ChangeDetector {
 pub async fn list(client: &Client, top: Option<Attributes>) -> Result<PathMap<Attributes>, Failure> {
     let mut tree = PathMap::new();
     let Some(top) = top else { return Ok(tree) };
-    let mut unvisited = vec![(Vec::new(), top)];
-    while let Some((path, found)) = unvisited.pop() {
-        if found.kind == FileKind::Directory {
-            let is_live = found.ino.snapshot().is_none();
-            match client.entries(found.ino, usize::MAX).await {
-                // A program has deleted the directory since its parent was listed. In a snapshot, this refusal means
-                // that the whole snapshot was deleted, which is an error.
-                Err(Failure::Refused(Refusal::NoSuchInode)) if is_live => continue,
-                entries => unvisited.extend(entries?.iter().map(|entry| (join(&path, entry), entry.attributes))),
-            }
-        }
-        tree.insert(path, found);
+    let mut level = vec![(Vec::new(), top)];
+    while !level.is_empty() {
+        let directories = level.iter().filter(|(_, found)| found.kind == FileKind::Directory).cloned();
+        let listings: Vec<_> = directories.map(|(path, directory)| entries_of(client, path, directory.ino)).collect();
+        tree.extend(level);
+        level = stream::iter(listings).buffer_unordered(DIRECTORIES_AT_ONCE).try_concat().await?;
     }
     Ok(tree)
+}
+
+async fn entries_of(client: &Client, path: Vec<u8>, directory: Ino) -> Result<Vec<(Vec<u8>, Attributes)>, Failure> {
+    match client.entries(directory, usize::MAX).await {
+        // A program has deleted the directory since its parent was listed. In a snapshot, this refusal means that the
+        // whole snapshot was deleted, which is an error.
+        Err(Failure::Refused(Refusal::NoSuchInode)) if directory.snapshot().is_none() => Ok(Vec::new()),
+        entries => Ok(entries?.iter().map(|entry| (join(&path, entry), entry.attributes)).collect()),
+    }
 }
 
 /// The parent of a path in a [`PathMap`]. `None` for the top.

@@ -13,21 +13,23 @@ use keelfs_fs::{Attributes, ExpiryChange, FileKind, Refusal, SnapshotEntry};
 use keelfs_proxy::{Failure, ask};
 
 /// Fail if the rollback of `target` would delete a file that is older than the snapshot, and is nowhere in it.
-/// `restored` has the names that the rollback puts there. `option` is the name of the option that skips this check.
+/// `replaced` has the names that are there, and `restored` those that the rollback puts there. `option` is the name of
+/// the option that skips this check.
 pub(super) async fn check_snapshot(
     live: &Client,
     target: &TreePath,
     snapshot: &SnapshotEntry,
+    replaced: &PathMap<Attributes>,
     restored: &PathMap<Attributes>,
     option: &str,
 ) -> Result {
     let failed = |failure| Error::call("restore", target, &failure);
     let Some(number) = snapshot.directory.ino.snapshot() else { return Ok(()) };
-    for (path, file) in names_in(live, target).await.map_err(failed)? {
+    for (path, file) in deletable(replaced) {
         // The version needs no clock, and the time of birth covers the files that were written since.
         let is_older = file.version < snapshot.index || file.btime < snapshot.time;
         let saved = file.ino.in_snapshot(number);
-        let is_restored = restored.get(&path).is_some_and(|restored| restored.ino == saved);
+        let is_restored = restored.get(path).is_some_and(|restored| restored.ino == saved);
         if !is_older || is_restored {
             continue;
         }
@@ -35,7 +37,7 @@ pub(super) async fn check_snapshot(
             // The file was moved here, and the snapshot has it at another path.
             Ok(_) => {}
             // To a scoped certificate, a file that was outside its directory looks omitted too.
-            Err(Failure::Refused(_)) => return Err(refusal(target, &path, option)),
+            Err(Failure::Refused(_)) => return Err(refusal(target, path, option)),
             Err(failure) => return Err(failed(failure)),
         }
     }
@@ -46,24 +48,23 @@ pub(super) async fn check_snapshot(
 /// snapshot. Such an archive does not say when its snapshot was taken, so newer files count too.
 pub async fn check_archive_of_snapshot(live: &Client, target: &TreePath, option: &str) -> Result {
     let failed = |failure| Error::call("restore", target, &failure);
-    for (path, file) in names_in(live, target).await.map_err(failed)? {
+    let found = live.find(target).await.map_err(failed)?;
+    for (path, file) in deletable(&list(live, found).await.map_err(failed)?) {
         let details = match live.ask(ask::details(file.ino)).await {
             // The file was deleted meanwhile.
             Err(Failure::Refused(Refusal::NoSuchInode)) => continue,
             details => details.map_err(failed)?,
         };
         if let Ok(Some(ExpiryChange::At { .. } | ExpiryChange::InsideAt { .. })) = expiry(&details.xattrs) {
-            return Err(refusal(target, &path, option));
+            return Err(refusal(target, path, option));
         }
     }
     Ok(())
 }
 
-/// All names that a rollback of `target` could delete. A directory that is the target stays.
-async fn names_in(live: &Client, target: &TreePath) -> Result<PathMap<Attributes>, Failure> {
-    let mut tree = list(live, live.find(target).await?).await?;
-    tree.retain(|path, file| !path.is_empty() || file.kind != FileKind::Directory);
-    Ok(tree)
+/// The names of a target that a rollback could delete. A directory that is the target stays.
+fn deletable(tree: &PathMap<Attributes>) -> impl Iterator<Item = (&Vec<u8>, &Attributes)> {
+    tree.iter().filter(|(path, file)| !path.is_empty() || file.kind != FileKind::Directory)
 }
 
 fn refusal(target: &TreePath, path: &[u8], option: &str) -> Error {

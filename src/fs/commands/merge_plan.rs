@@ -10,6 +10,9 @@
 //! if the copy was made from a snapshot, and the file has not changed since. All other entries change places. No
 //! content is read.
 //!
+//! The restored tree may be a *partial* copy of a snapshot's directory, without the names that the live tree has
+//! unchanged. The plan then compares these live entries with the snapshot itself, and keeps them.
+//!
 //! One log entry executes the whole merge, so the plan counts its work, and fails if there is too much.
 
 use crate::state::State;
@@ -60,10 +63,32 @@ pub(crate) struct MergePlan {
     /// If a live file stays, its restored copy may have hard links that the live file lacks. These are the names of
     /// such links in the restored tree, each with the two files. The merge lets them refer to the live file.
     pub(super) links: Vec<(Pair, Location)>,
+    /// The live inodes that stay although a partial copy lacks them. Each has one name, in a directory of a pair.
+    kept: BTreeSet<Ino>,
     work_left: usize,
 }
 
+/// A directory of a snapshot, and the directories with the same path in the live tree and in a partial copy.
+struct Counterparts {
+    saved: Ino,
+    live: Option<Ino>,
+    restored: Option<Ino>,
+}
+
 impl MergePlan {
+    fn new(top: Pair, only_adds: bool) -> MergePlan {
+        MergePlan {
+            top,
+            only_adds,
+            directories: Vec::new(),
+            changed: BTreeSet::from([top]),
+            swaps: Vec::new(),
+            links: Vec::new(),
+            kept: BTreeSet::new(),
+            work_left: WORK_MAX,
+        }
+    }
+
     /// The inodes and names that the merge changes. Cached answers that depend on them become outdated.
     pub(crate) fn touched(&self) -> impl Iterator<Item = Object> + '_ {
         let directories = self.changed.iter().flat_map(|pair| [pair.live, pair.restored].map(Object::Inode));
@@ -109,20 +134,91 @@ impl State {
         only_adds: bool,
     ) -> Result<MergePlan, Refusal> {
         self.check_inner_directory(target, name, hidden)?;
-        let top = Pair { live: target, restored: hidden };
-        let changed = BTreeSet::from([top]);
-        let mut plan = MergePlan {
-            top,
-            only_adds,
-            directories: Vec::new(),
-            changed,
-            swaps: Vec::new(),
-            links: Vec::new(),
-            work_left: WORK_MAX,
-        };
+        self.complete_plan(MergePlan::new(Pair { live: target, restored: hidden }, only_adds))
+    }
+
+    /// As [`State::plan_merge`], if `hidden` is a partial copy of `source`.
+    pub(crate) fn plan_partial_merge(
+        &self,
+        target: Ino,
+        name: &Name,
+        hidden: Ino,
+        source: Ino,
+    ) -> Result<MergePlan, Refusal> {
+        self.check_inner_directory(target, name, hidden)?;
+        let only_adds = false;
+        let mut plan = MergePlan::new(Pair { live: target, restored: hidden }, only_adds);
+        self.plan_kept(&mut plan, source)?;
+        self.complete_plan(plan)
+    }
+
+    fn complete_plan(&self, mut plan: MergePlan) -> Result<MergePlan, Refusal> {
         let files = self.plan_directories(&mut plan)?;
         self.plan_files(&mut plan, files)?;
         Ok(plan)
+    }
+
+    /// Plan to keep the live entries that the partial copy of `source` lacks. Refused with `Raced` unless the live tree
+    /// has each of them as the snapshot has it, at all depths.
+    fn plan_kept(&self, plan: &mut MergePlan, source: Ino) -> Result<(), Refusal> {
+        source.snapshot().ok_or(Refusal::Invalid)?;
+        let snapshot = self.tree_of(source)?;
+        snapshot.directory(source.live())?;
+
+        let top = Counterparts { saved: source.live(), live: Some(plan.top.live), restored: Some(plan.top.restored) };
+        let mut unvisited = vec![top];
+        while let Some(directory) = unvisited.pop() {
+            let mut names = 0_u64;
+            for (name, saved) in snapshot.entries_of(directory.saved) {
+                plan.spend(NAME_WORK)?;
+                names = names.saturating_add(1);
+                let entry_in = |directory: Option<Ino>| Some(self.dentry(directory?, &name)?.ino);
+                let live = entry_in(directory.live);
+                let restored = entry_in(directory.restored);
+                if restored.is_none() {
+                    let live = live.ok_or(Refusal::Raced)?;
+                    self.check_as_saved(plan, live, snapshot, saved.ino)?;
+                    if directory.restored.is_some() {
+                        plan.kept.insert(live);
+                    }
+                }
+                if snapshot.is_directory(saved.ino) {
+                    unvisited.push(Counterparts { saved: saved.ino, live, restored });
+                }
+            }
+
+            // The merge does not visit a directory that the copy lacks, and so would not remove further entries there.
+            if let Counterparts { live: Some(live), restored: None, .. } = directory
+                && self.inode(live)?.entries() != names
+            {
+                return Err(Refusal::Raced);
+            }
+        }
+        Ok(())
+    }
+
+    /// `Raced` unless the `live` inode may stay in place of a copy of the inode `saved` of this snapshot. A file with
+    /// hard links never may, because only the comparison with a copy covers the links.
+    fn check_as_saved(&self, plan: &mut MergePlan, live: Ino, snapshot: &State, saved: Ino) -> Result<(), Refusal> {
+        let inode = self.inode(live)?;
+        let original = snapshot.inode(saved)?;
+        let has_links = inode.has_several_names() || original.has_several_names();
+        let has_same_fields = restored_fields(inode) == restored_fields(original)
+            && self.quotas.get(&live) == snapshot.quotas.get(&saved);
+        if has_links || !has_same_fields || self.guards_a_command(live) {
+            return Err(Refusal::Raced);
+        }
+
+        let is_untouched = live == saved && inode.change == original.change;
+        if is_untouched {
+            return Ok(());
+        }
+        for _ in self.extents_of(live).chain(snapshot.extents_of(saved)) {
+            plan.spend(1)?;
+        }
+        let is_equal_copy = self.data_fingerprint(live) == snapshot.data_fingerprint(saved)
+            && are_equal(plan, self.xattrs_of(live), snapshot.xattrs_of(saved))?;
+        if is_equal_copy { Ok(()) } else { Err(Refusal::Raced) }
     }
 
     /// Walk both trees, and plan everything that concerns directories, or names in only one tree.
@@ -213,11 +309,12 @@ impl State {
         Ok(if can_take_over { FilePlan::Stay { extra_names } } else { FilePlan::Swap })
     }
 
-    /// Plan to move away the entries that only the live directory has, except the hidden directory itself.
+    /// Plan to move away the entries that only the live directory has, except the kept ones and the hidden directory.
     fn plan_removals(&self, plan: &mut MergePlan, directory: Pair) -> Result<(), Refusal> {
         for (name, live) in self.entries_of(directory.live) {
             plan.spend(NAME_WORK)?;
-            if live.ino != plan.top.restored && self.dentry(directory.restored, &name).is_none() {
+            let stays = live.ino == plan.top.restored || plan.kept.contains(&live.ino);
+            if !stays && self.dentry(directory.restored, &name).is_none() {
                 plan.add_swap(directory, name)?;
             }
         }

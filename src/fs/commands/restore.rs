@@ -60,6 +60,10 @@ impl State {
                 let plan = self.plan_merge(*directory, name, *inner, *only_adds)?;
                 self.merge(entry, &plan, RestoredQuota::from_step(*quota))
             }
+            RestoreStep::MergePartial { directory, name, inner, quota, source } => {
+                let plan = self.plan_partial_merge(*directory, name, *inner, *source)?;
+                self.merge(entry, &plan, RestoredQuota::from_step(*quota))
+            }
         }
     }
 

@@ -408,6 +408,7 @@ impl SnapshotCommand {
 impl RestoreStep {
     fn format(&self) -> u32 {
         match self {
+            RestoreStep::MergePartial { .. } => 18,
             RestoreStep::Merge { .. } => 11,
             RestoreStep::Copy { .. } | RestoreStep::Replace { .. } => SNAPSHOTS_FORMAT,
             RestoreStep::Make { .. }
@@ -434,9 +435,9 @@ impl RestoreStep {
             RestoreStep::Rename { directory, name, to, .. } | RestoreStep::Replace { directory, name, to, .. } => {
                 row(Only(vec![Name(*directory, name), Name(*directory, to)]), NoBody, NoGrowth)
             }
-            RestoreStep::Exchange { directory, .. } | RestoreStep::Merge { directory, .. } => {
-                row(AtLeast(vec![Tree(*directory)]), NoBody, NoGrowth)
-            }
+            RestoreStep::Exchange { directory, .. }
+            | RestoreStep::Merge { directory, .. }
+            | RestoreStep::MergePartial { directory, .. } => row(AtLeast(vec![Tree(*directory)]), NoBody, NoGrowth),
         }
     }
 }

@@ -66,6 +66,11 @@ pub enum RestoreStep {
         /// Add only the entries that `directory` and its subdirectories lack, and change nothing that exists.
         only_adds: bool,
     },
+
+    // --- since format 18
+    /// As `Merge`, but `inner` is a *partial* copy of `source`, a directory in a snapshot: it may lack what `directory`
+    /// has unchanged. The step is refused as `Raced` if `directory` does not have all of that.
+    MergePartial { directory: Ino, name: Name, inner: Ino, quota: Option<Quota>, source: Ino },
 }
 
 impl RestoreStep {

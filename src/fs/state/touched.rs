@@ -94,6 +94,10 @@ impl State {
                 let plan = self.plan_merge(*directory, name, *inner, *only_adds);
                 at_most(limit, plan.iter().flat_map(|plan| plan.touched()))
             }
+            Command::Restore(RestoreStep::MergePartial { directory, name, inner, source, .. }) => {
+                let plan = self.plan_partial_merge(*directory, name, *inner, *source);
+                at_most(limit, plan.iter().flat_map(|plan| plan.touched()))
+            }
             Command::CloseSession => at_most(limit, self.touched_by_end(request.session)),
             Command::EndSession { session, .. } => at_most(limit, self.touched_by_end(*session)),
             // The arms above cover all commands for which `Command::touched` returns `None`.

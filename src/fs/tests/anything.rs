@@ -228,6 +228,9 @@ fn restore_step() -> impl Strategy<Value = RestoreStep> {
         2 => (ino(), at(), ino(), at()).prop_map(|(directory, name, inner, to)| RestoreStep::Rename { directory, name, inner, to }),
         2 => (ino(), at(), ino(), quota.clone(), any::<bool>())
             .prop_map(|(directory, name, inner, quota, only_adds)| RestoreStep::Merge { directory, name, inner, quota, only_adds }),
+        2 => (ino(), at(), ino(), quota.clone(), ino(), 0..2_u32).prop_map(|(directory, name, inner, quota, source, number)| {
+            RestoreStep::MergePartial { directory, name, inner, quota, source: source.live().in_snapshot(number) }
+        }),
         2 => (ino(), at(), ino(), quota)
             .prop_map(|(directory, name, inner, quota)| RestoreStep::Exchange { directory, name, inner, quota }),
     ]

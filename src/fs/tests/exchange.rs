@@ -122,3 +122,46 @@ fn a_merge_takes_the_documented_number_of_changes_and_refuses_many_more() {
     assert_eq!(plan_with(0..100_000), Ok(()));
     assert_eq!(plan_with(100_000..120_000), Err(Refusal::TOO_MUCH_WORK));
 }
+
+/// `/a/changed` has changed since the snapshot, and the copy has only that. `/a/kept` and `/b/kept` have not.
+/// Holds [B2], [B4].
+#[test]
+fn a_partial_copy_is_merged_only_if_all_else_is_as_in_the_snapshot() {
+    let mut fs = current();
+    let (a, b) = (fs.directory("a"), fs.directory("b"));
+    let [changed, kept, deep] =
+        [(a, "changed"), (a, "kept"), (b, "kept")].map(|(at, text)| fs.make_in(at, text, NewNode::File));
+    let source = Ino::ROOT.in_snapshot(fs.snapshot("s").unwrap());
+    fs.write(changed, 0, 5);
+    fs.make_in(a, "new", NewNode::File);
+    let inner = fs.directory(".new");
+    let copy_of_a = fs.make_in(inner, "a", NewNode::Directory);
+    let copy = fs.make_in(copy_of_a, "changed", NewNode::File);
+    let merge = RestoreStep::MergePartial { directory: Ino::ROOT, name: name(".new"), inner, quota: None, source };
+    let merge = Command::Restore(merge);
+
+    let unlink = |parent| Command::Unlink { parent, name: name("kept"), expected: None };
+    let from = location((Ino::ROOT, "a"));
+    let to = location((Ino::ROOT, "moved"));
+    let later_changes = [
+        Command::Write { ino: kept, offset: 0, length: 1 },
+        Command::SetXattr { ino: deep, name: "user.a".into(), value: Bytes::new(), mode: XattrMode::Any },
+        Command::SetQuota { ino: b, quota: Quota { bytes: Some(9), files: None } },
+        Command::Link { ino: kept, parent: a, name: name("link") },
+        Command::Make { parent: b, name: name("new"), node: NewNode::Fifo, mode: 0, umask: 0 },
+        Command::Rename { from, to, mode: REPLACE, moved: None, replaced: None },
+        unlink(a),
+        unlink(b),
+    ];
+    let saved_time = Some(TimeChange::To(fs.stat(b).mtime));
+    for change in later_changes {
+        let mut fs = fs.clone();
+        fs.run(change.clone()).unwrap();
+        fs.set(b, AttributeChanges { mtime: saved_time, ..AttributeChanges::default() });
+        assert_eq!(fs.run(merge.clone()), Err(Refusal::Raced), "{change:?}");
+    }
+
+    fs.run(merge).unwrap();
+    assert_eq!(["/a/changed", "/a/kept", "/b/kept"].map(|path| fs.at(path).unwrap().ino), [copy, kept, deep]);
+    assert_eq!(fs.at("/a/new"), Err(Refusal::NoSuchName));
+}

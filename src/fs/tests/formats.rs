@@ -282,6 +282,11 @@ fn since_format_16() -> Vec<Command> {
     ]
 }
 
+fn since_format_18() -> Vec<Command> {
+    let (directory, source) = (Ino::ROOT, Ino::ROOT.in_snapshot(3));
+    vec![Command::Restore(RestoreStep::MergePartial { directory, name: name("a"), inner: Ino(2), quota: None, source })]
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -304,6 +309,7 @@ fn requests_in_old_logs_can_be_read() {
         since_format_14(),
         since_format_15(),
         since_format_16(),
+        since_format_18(),
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();

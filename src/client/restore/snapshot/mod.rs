@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `prepare`, `checks` | make all checks, and change nothing |
 //! | `prepared` | the restore that has passed the checks, and what it would change |
+//! | `partial` | which names need a copy |
 //! | `run` | builds the copy under a hidden name, and puts it in place with one log entry |
 //! | `library` | all these steps in one call, for programs |
 //!
@@ -16,6 +17,7 @@
 
 mod checks;
 mod library;
+mod partial;
 mod prepare;
 mod prepared;
 mod run;

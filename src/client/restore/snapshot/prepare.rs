@@ -57,6 +57,8 @@ impl Snapshot {
             }
             Existing::Refuse | Existing::Replace => None,
         };
+        let replaced =
+            list(&live, found.filter(|_| missing.is_none())).await.map_err(|failure| failed(failure.into()))?;
         let deleted_files_filter = deleted_files_filter(plan.as_ref(), source, found, destination);
         // The directory may have been renamed since the snapshot.
         let is_same_directory = from == to || found.is_some_and(|found| found.ino == source.ino.live());
@@ -70,6 +72,7 @@ impl Snapshot {
             found,
             existing,
             names,
+            replaced,
             plan,
             missing,
             journal,

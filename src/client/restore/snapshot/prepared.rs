@@ -3,11 +3,11 @@
 //! The *source* is the file or directory in the snapshot, and the *target* is the path in the live tree that gets the
 //! copy. The user may ask for only the *missing* names (`--missing`): those that the source has and the target lacks.
 
-use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, list, of_replacement};
+use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, of_replacement};
 use crate::restore::missing::Missing;
 use crate::restore::omitted;
 use crate::restore::staging::Plan;
-use crate::{Client, Error, Existing, OptionNames, Result, TreePath};
+use crate::{Client, Existing, OptionNames, Result, TreePath};
 use keelfs_fs::*;
 
 /// A missing name is left out if it would damage a database, as an old `app.db-wal` beside a newer `app.db` would.
@@ -32,6 +32,8 @@ pub struct Restore {
     pub(super) existing: Existing,
     /// All names at and below the source, by their paths from the source, such as `a/b`. The source has the empty path.
     pub(super) names: PathMap<Attributes>,
+    /// All names at and below the target, likewise. Empty if only the missing names are restored.
+    pub(super) replaced: PathMap<Attributes>,
     /// How a directory is put in place. `None`: the source is no directory, or the target is a file that is kept.
     pub(super) plan: Option<Plan>,
     /// If only the missing names are restored: which names these are.
@@ -49,7 +51,7 @@ impl Restore {
     /// skips this check.
     pub async fn check_omitted(&self, option: &str) -> Result {
         let Some(snapshot) = &self.rollback_to else { return Ok(()) };
-        omitted::check_snapshot(&self.live, &self.to, snapshot, &self.names, option).await
+        omitted::check_snapshot(&self.live, &self.to, snapshot, &self.replaced, &self.names, option).await
     }
 
     /// What the user must know of the result. The advice names `options` as the user knows them: as flags of the
@@ -100,14 +102,17 @@ impl Restore {
             return Ok(restored.iter().map(appear).collect());
         }
 
-        let failed = |error: Error| error.during("compare", &self.to);
-        let live = list(&self.live, self.found).await.map_err(|failure| failed(failure.into()))?;
-        let detector = ChangeDetector::of(&self.live, &self.source, self.found.as_ref()).await.map_err(failed)?;
+        let detector = self.change_detector().await?;
         let restored = self.names.iter().map(|(path, source)| {
-            let is_unchanged = live.get(path).is_some_and(|found| detector.is_unchanged(path, source, found));
+            let is_unchanged = self.replaced.get(path).is_some_and(|found| detector.is_unchanged(path, source, found));
             (path.clone(), RestoredName { kind: source.kind, is_unchanged })
         });
-        Ok(of_replacement(&self.to, &live, &restored.collect()))
+        Ok(of_replacement(&self.to, &self.replaced, &restored.collect()))
+    }
+
+    pub(super) async fn change_detector(&self) -> Result<ChangeDetector> {
+        let detector = ChangeDetector::of(&self.live, &self.source, self.found.as_ref()).await;
+        detector.map_err(|error| error.during("compare", &self.to))
     }
 
     /// The number of the names that are restored.

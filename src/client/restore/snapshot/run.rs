@@ -5,10 +5,13 @@
 //! old file, and renames it. A directory is built like the tree of an archive: [`Staging`] manages the hidden
 //! directory, and an [`Upload`] fills it.
 //!
+//! To replace a directory, a [partial copy](super::partial) is tried first. If the target changes meanwhile, the nodes
+//! refuse that copy, and the restore begins again with a whole one.
+//!
 //! The user may ask for only the *missing* names (`--missing`): those that the source has and the target lacks.
 
 use super::prepared::Restore;
-use crate::restore::effects::ChangeDetector;
+use crate::restore::effects::{ChangeDetector, PathMap};
 use crate::restore::staging::{Observer, Plan, Staging};
 use crate::restore::steps::StepSender;
 use crate::restore::tasks::in_task;
@@ -57,24 +60,54 @@ impl Restore {
         Err(error)
     }
 
-    async fn restore_directory<O: Observer>(&self, plan: Plan, observer: &mut O, progress: impl FnMut(u64)) -> Result {
+    async fn restore_directory<O: Observer>(
+        &self,
+        plan: Plan,
+        observer: &mut O,
+        mut progress: impl FnMut(u64),
+    ) -> Result {
+        if let Some(names) = self.partial_copy().await? {
+            let mut plan = plan.clone();
+            plan.partial_copy_of = Some(self.source.ino);
+            let staging = Staging::create(&self.live, plan, self.existing, O::warn).await?;
+            let restored = self.build_and_publish(&staging, &names, observer, &mut progress).await;
+            let is_refused = restored.as_ref().is_err_and(|error| error.kind() == ErrorKind::Changed);
+            // If the user has interrupted the deletion of the partial copy, the restore ends.
+            if !is_refused || !staging.is_deleted().await {
+                return restored;
+            }
+        }
         let staging = Staging::create(&self.live, plan, self.existing, O::warn).await?;
+        self.build_and_publish(&staging, self.restored_names(), observer, progress).await
+    }
+
+    async fn build_and_publish(
+        &self,
+        staging: &Staging,
+        names: &PathMap<Attributes>,
+        observer: &mut impl Observer,
+        progress: impl FnMut(u64),
+    ) -> Result {
         // To save useless work, the upload can stop as soon as it exceeds a quota. But that check assumes that the
-        // uploaded tree becomes the whole content of the target. This holds if all names are restored, or if nothing
-        // was `found` at the target. It does not hold if missing names are added to an existing target.
+        // uploaded tree replaces the content of the target. It does not hold if missing names are added to an existing
+        // target.
         let checks_limits = self.missing.is_none() || self.found.is_none();
         let upload = staging.upload(checks_limits);
-        let load = async { self.load(upload, progress).await.map_err(|error| error.in_archive(&self.origin)) };
+        let load = async { self.load(names, upload, progress).await.map_err(|error| error.in_archive(&self.origin)) };
         Box::pin(staging.complete(load, observer)).await.map(drop)
     }
 
-    /// Create the restored names below the hidden directory. Returns their number, and the attributes that the target
-    /// gets later.
+    /// Create these names below the hidden directory. Returns the number of all restored names, and the attributes that
+    /// the target gets later.
     ///
     /// If only the missing name `a/b` is restored, the upload creates `a` too, with default attributes. That does no
     /// harm, because the live directory `a` keeps its own attributes when `b` is added to it.
-    async fn load(&self, mut upload: Upload, mut progress: impl FnMut(u64)) -> Result<(u64, Top), Failed> {
-        let names = self.restored_names();
+    async fn load(
+        &self,
+        names: &PathMap<Attributes>,
+        mut upload: Upload,
+        mut progress: impl FnMut(u64),
+    ) -> Result<(u64, Top), Failed> {
         let sources: Vec<Attributes> = names.values().copied().collect();
         let client = self.live.clone();
         let reads = stream::iter(sources).map(move |source| in_task(describe(client.clone(), source)));

@@ -149,6 +149,11 @@ impl Staging {
         }
     }
 
+    /// Whether the hidden directory is known to be gone.
+    pub(in crate::restore) async fn is_deleted(&self) -> bool {
+        matches!(self.steps.client.find(&self.hidden_path).await, Ok(None))
+    }
+
     /// The shell command with which the user can delete the hidden directory.
     fn removal_command(&self) -> String {
         format!("`keelfs rm --recursive {}`", bash_word(&self.hidden_path.as_bytes().escape_ascii().to_string()))

@@ -13,7 +13,7 @@
 //!   that differ, at any depth. A restore with `--missing` is always a merge, which only adds the names that the target
 //!   lacks.
 //!
-//! These commands are [`RestoreStep`]s. If some nodes run a release without them, ordinary commands are sent instead.
+//! These commands are [`RestoreStep`]s.
 //!
 //! After a failure, the error says whether the target has changed, and how to delete what is left.
 //!

@@ -12,6 +12,7 @@ use keelfs_fs::*;
 use keelfs_proxy::{Failure, ask};
 
 /// What a restore has found at its target before changing anything, and how the restored tree will be put there.
+#[derive(Clone)]
 pub struct Plan {
     /// The path of the target.
     pub(super) path: TreePath,
@@ -28,9 +29,12 @@ pub struct Plan {
     pub(super) is_backup: bool,
     /// Despite which users of the target the restore goes on. In a new plan, that is nobody.
     pub tolerated: Tolerated,
+    /// Set if the restored tree is a partial copy of this directory in a snapshot.
+    pub(in crate::restore) partial_copy_of: Option<Ino>,
 }
 
 /// How the tree becomes visible.
+#[derive(Clone)]
 pub(super) enum Placement {
     /// The target does not exist. The hidden directory gets this name.
     Rename(Name),
@@ -93,6 +97,7 @@ impl Plan {
             space: None,
             is_backup,
             tolerated: Tolerated::Nobody,
+            partial_copy_of: None,
         })
     }
 
@@ -112,6 +117,7 @@ impl Plan {
             space: None,
             is_backup,
             tolerated: Tolerated::Nobody,
+            partial_copy_of: None,
         })
     }
 

@@ -43,6 +43,11 @@ impl Staging {
     fn explain(&self, failure: &Failure) -> Error {
         let path = &self.plan.path;
         let why = match failure {
+            Failure::Refused(Refusal::Raced | Refusal::TOO_MUCH_WORK | Refusal::Unsupported)
+                if self.plan.partial_copy_of.is_some() =>
+            {
+                return Error::new(ErrorKind::Changed, "it needs a whole copy").during("restore", path);
+            }
             Failure::Refused(Refusal::TOO_MUCH_WORK) if self.only_adds() => {
                 "too much is missing for one step; restore its subdirectories one by one, or all of it into a new \
                  directory, without --missing"
@@ -80,6 +85,10 @@ impl Staging {
     /// Replace the entries of the existing target. Without a `new_quota`, the target keeps its own.
     async fn replace_entries(&self, new_quota: Option<Quota>) -> Result<(), Failure> {
         self.preserve_nightly_records().await?;
+        // No exchange may follow, because it would remove what the copy lacks.
+        if let Some(source) = self.plan.partial_copy_of {
+            return self.merge_partial(source, new_quota).await;
+        }
         // A merge keeps the inodes of unchanged files, but an empty target has none.
         if self.plan.old_names.is_empty() {
             return self.exchange(new_quota).await;
@@ -110,6 +119,13 @@ impl Staging {
         let directory = self.plan.parent.ino;
         let name = self.hidden.name.clone();
         self.steps.submit(Command::Restore(RestoreStep::Exchange { directory, name, inner, quota: new_quota })).await
+    }
+
+    async fn merge_partial(&self, source: Ino, quota: Option<Quota>) -> Result<(), Failure> {
+        let inner = self.ino();
+        let directory = self.plan.parent.ino;
+        let name = self.hidden.name.clone();
+        self.steps.submit(Command::Restore(RestoreStep::MergePartial { directory, name, inner, quota, source })).await
     }
 
     async fn merge(&self, new_quota: Option<Quota>) -> Result<(), Failure> {

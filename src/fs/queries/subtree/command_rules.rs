@@ -31,9 +31,9 @@ pub(super) fn needs_the_whole_tree(command: &Command) -> bool {
         | Command::SetQuota { ino, .. } => *ino == Ino::ROOT,
         Command::Restore(step) => match step {
             // These steps can give the restored directory a new quota.
-            RestoreStep::Exchange { directory, quota, .. } | RestoreStep::Merge { directory, quota, .. } => {
-                *directory == Ino::ROOT && quota.is_some()
-            }
+            RestoreStep::Exchange { directory, quota, .. }
+            | RestoreStep::Merge { directory, quota, .. }
+            | RestoreStep::MergePartial { directory, quota, .. } => *directory == Ino::ROOT && quota.is_some(),
             RestoreStep::Make { .. }
             | RestoreStep::Write { .. }
             | RestoreStep::Link { .. }
@@ -122,6 +122,7 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
             RestoreStep::Make { parent: ino, .. } | RestoreStep::Write { ino, .. } => vec![ino],
             RestoreStep::Link { ino, parent, .. } => vec![ino, parent],
             RestoreStep::Copy { from, to, .. } => vec![from, to],
+            RestoreStep::MergePartial { directory, inner, source, .. } => vec![directory, inner, source],
             RestoreStep::Rename { directory, inner, .. }
             | RestoreStep::Replace { directory, inner, .. }
             | RestoreStep::Merge { directory, inner, .. }

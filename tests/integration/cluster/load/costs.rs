@@ -34,7 +34,12 @@ fn a_mount_sees_its_own_changes_without_being_told() {
     note_count("notices: 1000 own changes", told.max(0.0), 0..=299);
     let leased = on_all_nodes("leased_query");
     assert!(leased > 0.0, "the mount never had a lease");
-    note_count("queries under a lease: 1000 own changes", leased, 500..=5000);
+    note_count("queries under a lease: 1000 own changes", leased, 1..=299);
+}
+
+#[test]
+fn swaps_copies_and_rollbacks_cost_little() {
+    script(&Cluster::start(1, [1]), include_str!("few-entries.sh"));
 }
 
 #[test]
