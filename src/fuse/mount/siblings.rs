@@ -10,9 +10,6 @@ pub trait Siblings: Send + Sync {
     /// Whether there were siblings a moment ago. This is cheap.
     fn may_exist(&self) -> bool;
 
-    /// The mount point of a sibling that shows files of the directory at `path`.
-    fn showing(&self, path: &[u8]) -> Option<PathBuf>;
-
     /// The mounted directory was moved to `path`. Returns the mount point of a sibling that now shows the same files.
     fn moved_to(&self, path: &[u8]) -> Option<PathBuf>;
 

@@ -9,28 +9,29 @@ use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::Ino;
 use keelfs_proxy::ask;
-use std::path::Path;
 
 impl Call {
     /// `ESTALE` if the mounted directory has left its path for a place where it overlaps a sibling.
     pub(super) async fn check_moved_root(&self) -> Result<(), Errno> {
         let Some(siblings) = &self.mounted.siblings else { return Ok(()) };
         let Some(path) = self.path_of(self.mounted.root.ino()).await? else { return Ok(()) };
-        siblings.moved_to(&path).map_or(Ok(()), |other| Err(self.refuse_overlap(&path, &other)))
+        siblings
+            .moved_to(&path)
+            .map_or(Ok(()), |other| Err(self.refuse_overlap(&path, &format!("{} shows", other.display()))))
     }
 
-    /// `ESTALE` if this directory was moved into a sibling. A working directory or a bind mount still leads to it, by a
-    /// path that does not pass the mount's root.
+    /// `ESTALE` if this directory was moved out of a mount that has siblings. A working directory or a bind mount still
+    /// leads to it, and so may one of a sibling, wherever the directory is now.
     pub(super) async fn check_moved_directory(&self, directory: Ino) -> Result<(), Errno> {
-        let Some(siblings) = self.mounted.siblings.as_ref().filter(|siblings| siblings.may_exist()) else {
+        if !self.mounted.siblings.as_ref().is_some_and(|siblings| siblings.may_exist()) {
             return Ok(());
-        };
+        }
         // Unlike the path, the parents are usually cached.
         let mut ancestor = directory;
         while ancestor != self.mounted.root.ino() {
             if ancestor == Ino::ROOT {
                 let Some(path) = self.path_of(directory).await? else { return Ok(()) };
-                return siblings.showing(&path).map_or(Ok(()), |other| Err(self.refuse_overlap(&path, &other)));
+                return Err(self.refuse_overlap(&path, "another mount of this machine may show"));
             }
             ancestor = match self.ask(ask::parent(ancestor)).await {
                 Err(Errno::ENOENT | Errno::ESTALE) => return Ok(()),
@@ -48,12 +49,11 @@ impl Call {
         }
     }
 
-    fn refuse_overlap(&self, path: &[u8], other: &Path) -> Errno {
+    fn refuse_overlap(&self, path: &[u8], other_shows: &str) -> Errno {
         let message = format!(
-            "a directory of this mount was moved to {}, so {} shows the same files, and `mv` or `cp` between the two \
-             mounts could destroy them: use that mount, or move the directory back",
-            path.escape_ascii(),
-            other.display()
+            "a directory of this mount was moved to {}, so {other_shows} the same files, and `mv` or `cp` between the \
+             two mounts could destroy them: use the new path, or move the directory back",
+            path.escape_ascii()
         );
         self.mounted.warnings.warn("overlap", message);
         Errno::ESTALE

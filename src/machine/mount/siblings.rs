@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// For how long [`Siblings::may_exist`] repeats its result.
-const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 
 struct Announced {
     directory: MountedDirectory,
@@ -38,6 +38,13 @@ pub(super) fn of(directory: MountedDirectory, scope: &[u8]) -> Option<Arc<dyn Si
     }))
 }
 
+/// Waits until the siblings have noticed this new mount, and their kernel has dropped the names that it had cached.
+pub(super) async fn until_noticed(siblings: Option<&dyn Siblings>) {
+    if siblings.is_some_and(Siblings::may_exist) {
+        tokio::time::sleep(2 * SEARCH_INTERVAL).await;
+    }
+}
+
 impl Siblings for Announced {
     fn devices(&self) -> Vec<Device> {
         let mut devices = self.directory.devices_of_cluster();
@@ -49,10 +56,6 @@ impl Siblings for Announced {
         let mut last_search = self.last_search.lock();
         last_search.take_if(|(at, _)| at.elapsed() >= SEARCH_INTERVAL);
         last_search.get_or_insert_with(|| (Instant::now(), !self.devices().is_empty())).1
-    }
-
-    fn showing(&self, path: &[u8]) -> Option<PathBuf> {
-        self.directory.moved_to(&self.scope, path).overlapping_point(&[self.device])
     }
 
     fn moved_to(&self, path: &[u8]) -> Option<PathBuf> {

@@ -356,6 +356,14 @@ fn mounts_that_come_to_share_a_file_do_not_destroy_it() {
     assert!(!moves.status().expect("a status").success());
     assert_eq!(fs::read_to_string(mail.join("part/file")).expect("the file"), "kept");
 
+    // Both mounts still lead to a directory that has passed through them.
+    fs::create_dir_all(web.join("passing/empty")).expect("directories");
+    fs::write(web.join("passing/file"), "kept").expect("a file");
+    let script = r#"exec 3<"$1/passing" && mv "$0/web/passing" "$0/mail/" && exec 4<"$2/passing" &&
+        ! mv /dev/fd/3/empty /dev/fd/4/ && mv "$0/mail/passing" "$0/" && ! mv /dev/fd/3/file /dev/fd/4/"#;
+    assert!(Command::new("sh").args(["-c", script]).args([&all, &web, &mail]).status().expect("a status").success());
+    assert!(all.join("passing/empty").is_dir() && all.join("passing/file").is_file());
+
     // A move beside the other mount is harmless.
     fs::rename(all.join("web"), all.join("old")).expect("a rename");
     assert_eq!(fs::read_to_string(&page).expect("the page"), "hello");

@@ -25,6 +25,10 @@ pub enum Removal {
 impl Call {
     pub async fn remove(&self, parent: Ino, name: &OsStr, removal: Removal) -> Result<(), Errno> {
         let location = translate::location(parent, name)?;
+        // For a file, the lookup has made this check. The name of a directory may be cached.
+        if removal == Removal::Directory && self.mounted.siblings.is_some() {
+            Box::pin(self.check_moved_directory(parent)).await?;
+        }
         let mut freshness = Freshness::Nearest;
         loop {
             let seen = self.find(&location, freshness).await?;

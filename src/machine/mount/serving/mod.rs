@@ -111,6 +111,7 @@ pub async fn serve(
         (unserved, claim, tree)
     };
     let siblings = if is_in_our_namespace { siblings::of(directory_in(tree.cluster), &scope_path) } else { None };
+    siblings::until_noticed(siblings.as_deref()).await;
     let unserved = unserved.with_siblings(siblings);
     let mounted = start_serving(unserved, &tree, &request.export.path, dir).await?;
     let _announced = directory_in(tree.cluster).announce();
