@@ -3,10 +3,12 @@
 //! `cargo bench --profile dist --bench snapshots` needs root and about 8 GiB of disk. It starts three nodes in a
 //! temporary directory, on ports from 7901 and 8901 on, and fills them with a million files.
 
-use anyhow::{Result, ensure};
+mod common;
+
+use anyhow::Result;
+use common::{Cluster, time};
 use keelfs_client::{Client, RestoreOptions, WriteOptions};
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
 /// So many directories, each with so many files.
@@ -14,30 +16,8 @@ const SIDE: u32 = 1000;
 const SNAPSHOTS: usize = 24;
 const CHANGES: usize = 200;
 
-struct Cluster(tempfile::TempDir);
-
-impl Cluster {
-    fn shell(&self, script: &str) -> Result<()> {
-        let mut shell = Command::new("sh");
-        shell.args(["-ec", script]).env("keelfs", env!("CARGO_BIN_EXE_keelfs")).env_remove("KEELFS_NODES");
-        ensure!(shell.current_dir(&self.0).stdout(Stdio::null()).status()?.success(), "{script} has failed");
-        Ok(())
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        let _ = self.shell("$keelfs cluster destroy --yes");
-    }
-}
-
 fn any_file() -> String {
     format!("/{}/{}", fastrand::u32(1..=SIDE), fastrand::u32(1..=SIDE))
-}
-
-async fn time<T, E: Into<anyhow::Error>>(call: impl Future<Output = Result<T, E>>) -> Result<Duration> {
-    let start = Instant::now();
-    call.await.map(|_| start.elapsed()).map_err(Into::into)
 }
 
 fn report(what: &str, mut times: Vec<Duration>) {

@@ -12,6 +12,7 @@ from pathlib import Path
 import calls
 import cas
 import change
+import commands
 import distance
 import large
 import machine
@@ -36,6 +37,7 @@ PARTS: dict[str, Callable[[Options], None]] = {
     "rest": rest.measure,
     "witness": witness.measure,
     "distance": distance.measure,
+    "commands": commands.measure,
 }
 JOBS: dict[str, Collection[str]] = {"programs": programs.JOBS, "services": services.JOBS}
 # These columns take long, and docs/performance.md does not have them.
