@@ -205,7 +205,9 @@ impl State {
         let has_links = inode.has_several_names() || original.has_several_names();
         let has_same_fields = restored_fields(inode) == restored_fields(original)
             && self.quotas.get(&live) == snapshot.quotas.get(&saved);
-        if has_links || !has_same_fields || self.guards_a_command(live) {
+        // A copy has no precondition, so a file with one differs from its copy.
+        let has_precondition = inode.replace_if().is_some();
+        if has_links || has_precondition || !has_same_fields || self.guards_a_command(live) {
             return Err(Refusal::Raced);
         }
 

@@ -71,14 +71,14 @@ struct Batch {
     /// The number and the size of the intact entries.
     records: u64,
     bytes: u64,
-    /// The last entry that was read, if the batch has ended early: at [`BATCH_BYTES`], or at `damage`.
+    /// The last entry that was read, if the batch has ended early: at its size, or at `damage`.
     stopped_after: Option<u64>,
     damage: Option<StorageError>,
 }
 
 impl Batch {
     /// Verify these entries. This blocks.
-    fn verify(log: &Log, indexes: &[u64], ahead: &mut ReadAhead) -> Batch {
+    fn verify(log: &Log, indexes: &[u64], bytes_max: u64, ahead: &mut ReadAhead) -> Batch {
         let mut batch = Batch::default();
         for &index in indexes {
             match log.verify_with_read_ahead(index, ahead) {
@@ -88,7 +88,7 @@ impl Batch {
                 }
                 Err(damage) => batch.damage = Some(damage),
             }
-            if batch.damage.is_some() || batch.bytes >= BATCH_BYTES {
+            if batch.damage.is_some() || batch.bytes >= bytes_max {
                 batch.stopped_after = Some(index);
                 break;
             }
@@ -166,6 +166,11 @@ impl Pass<'_> {
         let mut next = log.next_stored(first);
         let mut ahead = ReadAhead::default();
         let is_daily_pass = matches!(self.kind, PassKind::Daily { .. });
+        // The progress is saved between batches, so a slow pass needs small ones.
+        let bytes_max = match self.kind {
+            PassKind::Daily { bytes_per_second } => BATCH_BYTES.min(bytes_per_second),
+            PassKind::Requested { .. } => BATCH_BYTES,
+        };
         let mut saved_at = Instant::now();
         while let Some(index) = next.filter(|index| *index <= last) {
             if is_daily_pass && saved_at.elapsed() >= SAVE_PROGRESS_INTERVAL {
@@ -181,7 +186,8 @@ impl Pass<'_> {
             // The buffer `ahead` moves to the blocking thread, and comes back with the result.
             let reading = log.clone();
             let batch;
-            (batch, ahead) = blocking(move || Ok((Batch::verify(&reading, &indexes, &mut ahead), ahead))).await?;
+            (batch, ahead) =
+                blocking(move || Ok((Batch::verify(&reading, &indexes, bytes_max, &mut ahead), ahead))).await?;
             next = log.next_stored(batch.stopped_after.unwrap_or(end) + 1);
 
             self.pace(batch.bytes).await;
