@@ -9,15 +9,14 @@ use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::Ino;
 use keelfs_proxy::ask;
+use std::fmt::Display;
 
 impl Call {
     /// `ESTALE` if the mounted directory has left its path for a place where it overlaps a sibling.
     pub(super) async fn check_moved_root(&self) -> Result<(), Errno> {
         let Some(siblings) = &self.mounted.siblings else { return Ok(()) };
         let Some(path) = self.path_of(self.mounted.root.ino()).await? else { return Ok(()) };
-        siblings
-            .moved_to(&path)
-            .map_or(Ok(()), |other| Err(self.refuse_overlap(&path, &format!("{} shows", other.display()))))
+        siblings.moved_to(&path).map_or(Ok(()), |other| Err(self.refuse_overlap(&path, other.display())))
     }
 
     /// `ESTALE` if this directory was moved out of a mount that has siblings. A working directory or a bind mount still
@@ -31,7 +30,7 @@ impl Call {
         while ancestor != self.mounted.root.ino() {
             if ancestor == Ino::ROOT {
                 let Some(path) = self.path_of(directory).await? else { return Ok(()) };
-                return Err(self.refuse_overlap(&path, "another mount of this machine may show"));
+                return Err(self.refuse_overlap(&path, "another mount of this machine"));
             }
             ancestor = match self.ask(ask::parent(ancestor)).await {
                 Err(Errno::ENOENT | Errno::ESTALE) => return Ok(()),
@@ -49,9 +48,9 @@ impl Call {
         }
     }
 
-    fn refuse_overlap(&self, path: &[u8], other_shows: &str) -> Errno {
+    fn refuse_overlap(&self, path: &[u8], other: impl Display) -> Errno {
         let message = format!(
-            "a directory of this mount was moved to {}, so {other_shows} the same files, and `mv` or `cp` between the \
+            "a directory of this mount was moved to {}, so {other} may show the same files, and `mv` or `cp` between the \
              two mounts could destroy them: use the new path, or move the directory back",
             path.escape_ascii()
         );
