@@ -269,7 +269,7 @@ pub const RECALL_TIME_MIN: Duration = Duration::from_millis(100);
 /// renews the client's session. So the wait is short, or a session with a short lifetime could expire during it.
 pub const RECALL_TRY_TIME: Duration = Duration::from_millis(400);
 /// Before a node stops, it recalls all delegations. It does not wait for a holder that has been silent for so long.
-pub const HOLDER_SILENT_NS: u64 = 7_000_000_000;
+pub const BORROWER_SILENT_NS: u64 = 7_000_000_000;
 /// How long a subcommand waits for a mount to send its queue.
 pub const MOUNT_SYNC_TIMEOUT: Duration = Duration::from_secs(35);
 /// How long a subcommand waits for the process of a mount to send its queue and to close its session.
@@ -289,7 +289,7 @@ const _: () = assert!(ns(RECALL_TIME_MIN) < ns(RECALL_TRY_TIME));
 // The next try renews the waiting client's session before that session can expire.
 const _: () = assert!(ns(RECALL_TRY_TIME) < *SESSION_LIFETIMES_NS.start());
 // A live holder renews its session even while its queue is slow to arrive, so it does not count as silent.
-const _: () = assert!(ns(KEEP_ALIVE_INTERVAL) < HOLDER_SILENT_NS);
+const _: () = assert!(ns(KEEP_ALIVE_INTERVAL) < BORROWER_SILENT_NS);
 // A subcommand waits for a mount longer than the mount waits for the cluster by default.
 const _: () = assert!(ns(DEFAULT_TIMEOUT) < ns(MOUNT_SYNC_TIMEOUT));
 const _: () = assert!(ns(DEFAULT_TIMEOUT) < ns(MOUNT_END_TIMEOUT));

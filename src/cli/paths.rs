@@ -45,7 +45,7 @@ pub async fn check_source(tree: &Client, path: &TreePath) -> ExitResult {
     }
     // An *alias* is a local path that ends with a mount point, or with a link and a slash. If `current` is a link to
     // `v2`, then `/srv/shared/current/` becomes `/v2` in the tree, a directory that the user has not named.
-    if path.spelling().is_alias && !path.is_root() {
+    if path.spelling().is_indirect && !path.is_root() {
         return Err(ExitError::failed(format!("cannot remove or move {path} by the name of a mount point or a link")));
     }
     if path.spelling().is_directory && !tree.metadata(path).await?.is_dir() {

@@ -144,7 +144,7 @@ pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> Exit
     }
     // The checks in `paths` need to know how the user has spelled the path: whether it ends with a slash or a dot, and
     // whether it is an alias, whose last name is not the file's name in the tree, as with a mount point.
-    Ok(path.spelled_as(typed.as_os_str().as_bytes(), found.is_alias()))
+    Ok(path.spelled_as(typed.as_os_str().as_bytes(), found.is_indirect()))
 }
 
 /// Turns a path from the root of the whole tree into a path from the top of `scope`. `None`: it is outside the scope.

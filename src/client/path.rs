@@ -25,14 +25,14 @@ pub struct Spelling {
     /// The user has typed a local path whose last name is a mount point, or a symbolic link with a slash after it. For
     /// example, if `current` is a link to `v2`, then `/srv/shared/current/` leads to `/v2` in the tree. `keelfs rm` and
     /// `keelfs mv` refuse such a path: they would remove or move `v2`, which the user has not named.
-    pub is_alias: bool,
+    pub is_indirect: bool,
 }
 
 impl Spelling {
     pub fn of(path: &[u8]) -> Spelling {
         let last = path.rsplit(|byte| *byte == b'/').find(|part| !part.is_empty());
         let ends_with_dot = matches!(last, Some(b"." | b".."));
-        Spelling { is_directory: ends_with_dot || path.ends_with(b"/"), ends_with_dot, is_alias: false }
+        Spelling { is_directory: ends_with_dot || path.ends_with(b"/"), ends_with_dot, is_indirect: false }
     }
 }
 
@@ -57,9 +57,9 @@ impl TreePath {
 
     /// This path, with the spelling of `typed`. That is what the user has typed for this path, such as the local path
     /// `/srv/shared/app/` for `/app`.
-    pub fn spelled_as(self, typed: &[u8], is_alias: bool) -> TreePath {
+    pub fn spelled_as(self, typed: &[u8], is_indirect: bool) -> TreePath {
         let TreePath(bytes, _) = self;
-        TreePath(bytes, Spelling { is_alias, ..Spelling::of(typed) })
+        TreePath(bytes, Spelling { is_indirect, ..Spelling::of(typed) })
     }
 
     pub fn spelling(&self) -> Spelling {

@@ -43,7 +43,7 @@ pub struct Mount {
 /// A local path in a mount of keelfs, split into a directory that exists and the names below that directory.
 ///
 /// For example, `/srv/shared/app/log` has the directory `app` and the rest `log`, whether or not `log` exists. If `app`
-/// is missing too, the directory is the mount point, and the rest is `app/log`. Only an [alias](MountedPath::is_alias)
+/// is missing too, the directory is the mount point, and the rest is `app/log`. Only an [alias](MountedPath::is_indirect)
 /// is not split: it has no rest, and its `directory` is the file to which the whole path leads.
 pub struct MountedPath {
     pub mount: Mount,
@@ -106,7 +106,7 @@ impl MountedPath {
 
     /// Whether the path does not end in the name that its file has in the tree: it ends in a mount point, in `.` or
     /// `..`, or in a symbolic link with a slash after it. `directory` is then the file itself.
-    pub fn is_alias(&self) -> bool {
+    pub fn is_indirect(&self) -> bool {
         self.rest.as_os_str().is_empty()
     }
 

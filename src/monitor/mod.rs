@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `server` | the HTTP server, for any routes |
 //! | `access` | who may use it |
-//! | `notice` | how a machine announces its shutdown |
+//! | `intent` | how a machine announces its shutdown |
 //! | `silence` | which clients are dead, or hang |
 //! | `names`, `label` | the names and labels of the metrics that `health` reads |
 //! | `metrics` | the metrics, for Prometheus |
@@ -19,10 +19,10 @@
 
 mod access;
 pub mod health;
+pub mod intent;
 mod label;
 pub mod metrics;
 mod names;
-pub mod notice;
 pub mod page;
 mod server;
 mod silence;

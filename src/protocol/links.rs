@@ -54,7 +54,7 @@ impl ConnectionKind {
     /// As [`ConnectionKind::of`], but also by the size of the range that the request reads.
     pub fn of_request(request: &Request, body: &Bytes) -> ConnectionKind {
         match request {
-            Request::HolderRead(_) => ConnectionKind::of_request(&request.clone().without_holder().0, body),
+            Request::BorrowerRead(_) => ConnectionKind::of_request(&request.clone().without_borrower().0, body),
             Request::ReadFile(ReadFile { range, .. })
             | Request::LeasedRead(LeasedRead { range, .. })
             | Request::ReadView(ReadView { range, .. })

@@ -8,8 +8,8 @@
 //! message. The response `Body(())` has no value of its own. It answers requests that return only a body, or nothing.
 //!
 //! The fields of a released request cannot change. So a later addition is a new request that wraps the old one:
-//! [`TimelySubmit`] and [`TimelyPropose`] add a cluster time, and [`HolderRead`] adds a session. A node unwraps them
-//! first, with [`Request::without_time`] and [`Request::without_holder`].
+//! [`TimelySubmit`] and [`TimelyPropose`] add a cluster time, and [`BorrowerRead`] adds a session. A node unwraps them
+//! first, with [`Request::without_time`] and [`Request::without_borrower`].
 
 use crate::envelope::{KIND_REQUEST, decode};
 use crate::errors::TryError;
@@ -226,9 +226,9 @@ requests! {
     /// `first_outstanding` is as in [`fs::Request`]: the lowest sequence number for which the client awaits a reply.
     Flush { session: SessionId, first_outstanding: Sequence, entries: Vec<Queued>, wait_ms: u32 }
         -> Receipt(Result<Box<DelegationStatus>, Refusal>);
-    /// A query or a read from the session `holder`, which has a delegation. A read of a delegated inode normally makes
+    /// A query or a read from the session `borrower`, which has a delegation. A read of a delegated inode normally makes
     /// the node end that delegation first, but a holder's own read must not.
-    HolderRead { holder: SessionId, read: Read };
+    BorrowerRead { borrower: SessionId, read: Read };
     /// Get the mounts, and the changes of the last seconds, as far as this node has applied them.
     GetActivity {} -> Activity(fs::Activity);
     /// Get the labels of the mounts that may still use deleted files. `place` selects the files by where in the tree
@@ -249,7 +249,7 @@ requests! {
     GetUnitsDown {} -> Labels(Vec<String>);
 }
 
-/// The requests that a [`HolderRead`] can wrap.
+/// The requests that a [`BorrowerRead`] can wrap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Read {
     Query(RunQuery),
@@ -277,10 +277,10 @@ impl Request {
         }
     }
 
-    /// Wrap a query or a read in a [`HolderRead`]. Other requests stay as they are. No session has the id 0, so that
-    /// `holder` means "no holder", and nothing is wrapped.
-    pub fn with_holder(self, holder: SessionId) -> Request {
-        if holder == SessionId(0) {
+    /// Wrap a query or a read in a [`BorrowerRead`]. Other requests stay as they are. No session has the id 0, so that
+    /// `borrower` means "no holder", and nothing is wrapped.
+    pub fn with_borrower(self, borrower: SessionId) -> Request {
+        if borrower == SessionId(0) {
             return self;
         }
         let read = match self {
@@ -290,18 +290,18 @@ impl Request {
             Request::LeasedRead(read) => Read::LeasedFile(read),
             other => return other,
         };
-        HolderRead { holder, read }.into()
+        BorrowerRead { borrower, read }.into()
     }
 
-    /// Unwrap a [`HolderRead`] into the inner request and the holder. Any other request is returned as it is, with the
+    /// Unwrap a [`BorrowerRead`] into the inner request and the holder. Any other request is returned as it is, with the
     /// session 0 for "no holder".
-    pub fn without_holder(self) -> (Request, SessionId) {
-        let Request::HolderRead(HolderRead { holder, read }) = self else { return (self, SessionId(0)) };
+    pub fn without_borrower(self) -> (Request, SessionId) {
+        let Request::BorrowerRead(BorrowerRead { borrower, read }) = self else { return (self, SessionId(0)) };
         match read {
-            Read::Query(read) => (read.into(), holder),
-            Read::File(read) => (read.into(), holder),
-            Read::LeasedQuery(read) => (read.into(), holder),
-            Read::LeasedFile(read) => (read.into(), holder),
+            Read::Query(read) => (read.into(), borrower),
+            Read::File(read) => (read.into(), borrower),
+            Read::LeasedQuery(read) => (read.into(), borrower),
+            Read::LeasedFile(read) => (read.into(), borrower),
         }
     }
 
@@ -325,8 +325,8 @@ impl Request {
     /// The most bytes that the response may have, so that the node can reserve memory for it. 0 if it is always small.
     pub fn response_bytes(&self) -> usize {
         let data_bytes = match self {
-            Request::HolderRead(_) => {
-                let (inner, _holder) = self.clone().without_holder();
+            Request::BorrowerRead(_) => {
+                let (inner, _borrower) = self.clone().without_borrower();
                 return inner.response_bytes();
             }
             Request::ReadFile(ReadFile { range, .. })
@@ -368,8 +368,8 @@ impl Request {
             // Only the requests that carry commands may have a body.
             Request::Propose(_) | Request::Submit(_) | Request::TimelyPropose(_) | Request::TimelySubmit(_) => Ok(()),
             Request::Flush(_) => Ok(()),
-            Request::HolderRead(_) => {
-                let (inner, _holder) = self.clone().without_holder();
+            Request::BorrowerRead(_) => {
+                let (inner, _borrower) = self.clone().without_borrower();
                 inner.check(body)
             }
             _ if !body.is_empty() => Err("this request has no body"),

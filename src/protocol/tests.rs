@@ -169,7 +169,7 @@ fn requests() -> Vec<Request> {
         TimelySubmit { submit: Submit { request: command(), wait_ms }, heard: ClusterTime(9) }.into(),
         TimelyPropose { propose: Propose { request: command(), wait_ms }, heard: ClusterTime(9) }.into(),
         query(Query::Path { ino: Ino(2) }),
-        query(Query::Delegations).with_holder(SessionId(7)),
+        query(Query::Delegations).with_borrower(SessionId(7)),
         Flush { session: SessionId(7), first_outstanding: Sequence(3), entries: Vec::new(), wait_ms }.into(),
     ];
     let place = fs::DeletedFilesFilter { within: vec![Ino(2)], directories_in: Some(Ino(3)) };

@@ -19,7 +19,7 @@ use super::leader::LeaderClient;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use keelfs_base::limits::{DELEGATIONS_MAX, GRANT_INODES_MAX, QUEUE_BYTES_MAX};
-use keelfs_base::timing::{HOLDER_SILENT_NS, RECALL_TIME_MIN};
+use keelfs_base::timing::{BORROWER_SILENT_NS, RECALL_TIME_MIN};
 use keelfs_fs::{
     Blocked, Cause, Command, DelegationStatus, LogIndex, Queued, QueuedStep, Request, Sequence, SessionId, State,
 };
@@ -46,7 +46,7 @@ const QUEUED_SEQUENCE: Sequence = Sequence(u64::MAX);
 /// Who has sent a `Flush` to this node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FlushSender {
-    Holder,
+    Borrower,
     /// Another node, which takes this node for the leader.
     ForwardingNode,
 }
@@ -164,7 +164,7 @@ impl Delegations {
         let mut already_recalled = Vec::new();
         while Instant::now() < deadline {
             // Wait only for the holders that have renewed their sessions recently. A silent one may never respond.
-            let mut delegations = self.replica.state().delegations_heard_within(HOLDER_SILENT_NS);
+            let mut delegations = self.replica.state().delegations_heard_within(BORROWER_SILENT_NS);
             if delegations.is_empty() {
                 return;
             }

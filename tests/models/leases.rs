@@ -28,7 +28,7 @@ enum Rule {
     /// A leader hands over only when all leases that it gave have ended.
     HandOverWaits,
     /// A committed entry is announced only when every holder of a lease has heard it.
-    HoldersHear,
+    LeaseholdersHear,
     /// A holder answers nothing before it has applied everything that the leader had when it gave the lease.
     LeaseHasFirst,
     /// A holder does not answer while an entry that it has heard is missing in its state.
@@ -42,7 +42,7 @@ const RULES: [Rule; 8] = [
     Rule::DeposedLeadersWait,
     Rule::RestartedVotersWait,
     Rule::HandOverWaits,
-    Rule::HoldersHear,
+    Rule::LeaseholdersHear,
     Rule::LeaseHasFirst,
     Rule::HeardIsAwaited,
     Rule::LeadersAreTrusted,
@@ -235,7 +235,7 @@ impl Model {
         let index = node.announced + 1;
         let is_committed = others().any(|other| node.has[other] >= index.max(node.first_own));
         let is_heard = others().all(|other| node.given[other] == 0 || node.has[other] >= index);
-        if index <= node.length && is_committed && (is_heard || !self.has(Rule::HoldersHear)) {
+        if index <= node.length && is_committed && (is_heard || !self.has(Rule::LeaseholdersHear)) {
             let mut next = *world;
             next.nodes[at].announced = index;
             add(("announces an entry", at, at), next);

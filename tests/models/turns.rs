@@ -16,13 +16,13 @@ const MACHINES: usize = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     /// A machine opens its notice before it checks anything.
-    NoticeComesFirst,
+    IntentComesFirst,
     /// A machine reads the notices before it asks the nodes.
-    NoticesBeforeNodes,
+    IntentsBeforeNodes,
     /// A machine gives up if it finds an older notice.
-    OldestNoticeWins,
+    OldestIntentWins,
     /// A machine gives up if its own notice has expired.
-    OwnNoticeIsFound,
+    OwnIntentIsFound,
     /// A machine gives up if another one shuts down.
     ShutdownHasTheTurn,
     /// A machine gives up unless a majority is ready without its node.
@@ -30,28 +30,28 @@ enum Rule {
     /// A machine keeps its notice until its node is down, or its shutdown has a notice too.
     TurnLasts,
     /// A machine that gives up closes its notice.
-    WaitersHaveNoNotice,
+    WaitersHaveNoIntent,
 }
 
 const RULES: [Rule; 8] = [
-    Rule::NoticeComesFirst,
-    Rule::NoticesBeforeNodes,
-    Rule::OldestNoticeWins,
-    Rule::OwnNoticeIsFound,
+    Rule::IntentComesFirst,
+    Rule::IntentsBeforeNodes,
+    Rule::OldestIntentWins,
+    Rule::OwnIntentIsFound,
     Rule::ShutdownHasTheTurn,
     Rule::MajorityStays,
     Rule::TurnLasts,
-    Rule::WaitersHaveNoNotice,
+    Rule::WaitersHaveNoIntent,
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    OpenNotice,
-    ReadNotices,
+    OpenIntent,
+    ReadIntents,
     /// Ask the node of this machine whether it is ready.
     Ask(usize),
     CountReadyNodes,
-    CloseNotice,
+    CloseIntent,
     BeginShutdown,
     StopNode,
     EndShutdown,
@@ -89,7 +89,7 @@ struct Machine {
 struct World {
     machines: [Machine; MACHINES],
     /// The machines with an open notice, the oldest notice first.
-    notices: Vec<usize>,
+    intents: Vec<usize>,
 }
 
 struct Model {
@@ -104,15 +104,15 @@ fn program(machine: usize, task: Task, without: Option<Rule>) -> Vec<Step> {
     let mut asking: Vec<Step> = (0..MACHINES).filter(|other| *other != machine).map(Ask).collect();
     asking.push(CountReadyNodes);
     let getting_the_turn = match without {
-        Some(Rule::NoticeComesFirst) => [&[ReadNotices][..], &asking, &[OpenNotice]].concat(),
-        Some(Rule::NoticesBeforeNodes) => [&[OpenNotice][..], &asking, &[ReadNotices]].concat(),
-        _ => [&[OpenNotice, ReadNotices][..], &asking].concat(),
+        Some(Rule::IntentComesFirst) => [&[ReadIntents][..], &asking, &[OpenIntent]].concat(),
+        Some(Rule::IntentsBeforeNodes) => [&[OpenIntent][..], &asking, &[ReadIntents]].concat(),
+        _ => [&[OpenIntent, ReadIntents][..], &asking].concat(),
     };
     let using_the_turn: &[Step] = match (task, without) {
-        (Task::Restart, Some(Rule::TurnLasts)) => &[CloseNotice, StopNode, StartNode],
-        (Task::Restart, _) => &[StopNode, StartNode, CloseNotice],
-        (Task::Reboot, Some(Rule::TurnLasts)) => &[CloseNotice, BeginShutdown, StopNode, EndShutdown, StartNode],
-        (Task::Reboot, _) => &[BeginShutdown, CloseNotice, StopNode, EndShutdown, StartNode],
+        (Task::Restart, Some(Rule::TurnLasts)) => &[CloseIntent, StopNode, StartNode],
+        (Task::Restart, _) => &[StopNode, StartNode, CloseIntent],
+        (Task::Reboot, Some(Rule::TurnLasts)) => &[CloseIntent, BeginShutdown, StopNode, EndShutdown, StartNode],
+        (Task::Reboot, _) => &[BeginShutdown, CloseIntent, StopNode, EndShutdown, StartNode],
     };
     [&getting_the_turn, using_the_turn].concat()
 }
@@ -122,15 +122,15 @@ impl Model {
         self.without != Some(rule)
     }
 
-    fn may_pass_notices(&self, world: &World, at: usize) -> bool {
+    fn may_pass_intents(&self, world: &World, at: usize) -> bool {
         if self.has(Rule::ShutdownHasTheTurn) && world.machines.iter().any(|machine| machine.shuts_down) {
             return false;
         }
-        let has_opened = self.has(Rule::NoticeComesFirst);
-        match world.notices.iter().position(|machine| *machine == at) {
-            Some(place) => place == 0 || !self.has(Rule::OldestNoticeWins),
-            None if has_opened && self.has(Rule::OwnNoticeIsFound) => false,
-            None => world.notices.is_empty(),
+        let has_opened = self.has(Rule::IntentComesFirst);
+        match world.intents.iter().position(|machine| *machine == at) {
+            Some(place) => place == 0 || !self.has(Rule::OldestIntentWins),
+            None if has_opened && self.has(Rule::OwnIntentIsFound) => false,
+            None => world.intents.is_empty(),
         }
     }
 
@@ -141,15 +141,15 @@ impl Model {
         machine.next += 1;
         let mut gives_up = false;
         match step {
-            Step::OpenNotice if before.notices.contains(&at) => {}
-            Step::OpenNotice => world.notices.push(at),
-            Step::ReadNotices => gives_up = !self.may_pass_notices(before, at),
+            Step::OpenIntent if before.intents.contains(&at) => {}
+            Step::OpenIntent => world.intents.push(at),
+            Step::ReadIntents => gives_up = !self.may_pass_intents(before, at),
             Step::Ask(other) => machine.ready_seen += usize::from(before.machines[other].node == Node::Ready),
             Step::CountReadyNodes => {
                 let ready = std::mem::take(&mut machine.ready_seen) + self.voters - MACHINES;
                 gives_up = self.has(Rule::MajorityStays) && ready <= self.voters / 2;
             }
-            Step::CloseNotice => world.notices.retain(|other| *other != at),
+            Step::CloseIntent => world.intents.retain(|other| *other != at),
             Step::BeginShutdown => machine.shuts_down = true,
             Step::StopNode => machine.node = Node::Stopped,
             Step::EndShutdown => machine.shuts_down = false,
@@ -157,8 +157,8 @@ impl Model {
         }
         if gives_up {
             machine.next = 0;
-            if self.has(Rule::WaitersHaveNoNotice) {
-                world.notices.retain(|other| *other != at);
+            if self.has(Rule::WaitersHaveNoIntent) {
+                world.intents.retain(|other| *other != at);
             }
         }
         world
@@ -173,9 +173,9 @@ impl Model {
             events.push((format!("{at}: {step:?}"), self.after(world, at, step)));
         }
         // The notice of a killed process expires, and so may that of a machine that is slow to read the notices.
-        if world.notices.contains(&at) && matches!(step, None | Some(Step::ReadNotices)) {
+        if world.intents.contains(&at) && matches!(step, None | Some(Step::ReadIntents)) {
             let mut next = world.clone();
-            next.notices.retain(|other| *other != at);
+            next.intents.retain(|other| *other != at);
             events.push((format!("{at}: its notice expires"), next));
         }
         if machine.node == Node::Killed {
@@ -258,7 +258,7 @@ fn find_fault(without: Option<Rule>) -> Option<Vec<String>> {
                 let programs = std::array::from_fn(|at| program(at, task(at), without));
                 let mut machines = [Machine { next: 0, node: Node::Ready, ready_seen: 0, shuts_down: false }; MACHINES];
                 machines[0].node = first_node;
-                let fault = Model { without, voters, programs }.search(World { machines, notices: Vec::new() });
+                let fault = Model { without, voters, programs }.search(World { machines, intents: Vec::new() });
                 if fault.is_some() {
                     return fault;
                 }

@@ -114,18 +114,18 @@ async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) ->
 }
 
 impl CertificateRow {
-    fn of(ledger: &Ledger, Invited { invitation, holder, expires }: &Invited) -> CertificateRow {
+    fn of(ledger: &Ledger, Invited { invitation, subject, expires }: &Invited) -> CertificateRow {
         let time = |time: SystemTime| humantime::format_rfc3339_seconds(time.max(SystemTime::UNIX_EPOCH)).to_string();
         // The ledger pairs the address of each node with the serial numbers of the certificates that it has run with.
-        let uses_by_nodes = ledger.keys_of_nodes().filter(|(serial, _)| *serial == holder.serial);
+        let uses_by_nodes = ledger.keys_of_nodes().filter(|(serial, _)| *serial == subject.serial);
         let node_addresses = uses_by_nodes.filter_map(|(_, address)| address.parse::<NodeAddress>().ok());
-        let is_used = ledger.is_used(&holder.serial);
+        let is_used = ledger.is_used(&subject.serial);
         CertificateRow {
             name: invitation.name.clone(),
-            role: holder.role.to_string(),
-            path: holder.limit.as_ref().map_or("/".into(), |limit| String::from_utf8_lossy(&limit.path).into()),
-            read_only: holder.limit.as_ref().is_some_and(|limit| limit.read_only),
-            revoked: ledger.is_revoked(&holder.serial),
+            role: subject.role.to_string(),
+            path: subject.limit.as_ref().map_or("/".into(), |limit| String::from_utf8_lossy(&limit.path).into()),
+            read_only: subject.limit.as_ref().is_some_and(|limit| limit.read_only),
+            revoked: ledger.is_revoked(&subject.serial),
             // All certificates are valid for the same time, so the expiry tells when this one was issued.
             invited: time(*expires - CERTIFICATE_TIME),
             expires: time(*expires),

@@ -95,9 +95,9 @@ impl State {
     /// Check that an inode has *holders* if and only if it has no name. The holders of such an orphan are the sessions
     /// that may have it open, and `orphans` has their number.
     pub(super) fn check_orphan(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
-        let holders = self.orphans.get(&ino).copied().unwrap_or(0);
-        ensure("I7", inode.is_linked() == (holders == 0), || {
-            format!("inode {} has nlink {} and {holders} holders", ino.0, inode.nlink)
+        let keepers = self.orphans.get(&ino).copied().unwrap_or(0);
+        ensure("I7", inode.is_linked() == (keepers == 0), || {
+            format!("inode {} has nlink {} and {keepers} keepers", ino.0, inode.nlink)
         })
     }
 

@@ -61,13 +61,13 @@ impl State {
     /// Check the *holds*, each of which says that a session may have an orphan (an inode without a name) open. The
     /// sessions must exist, and each orphan must have the right count of its holders.
     pub(super) fn check_holds(&self) -> Result<(), Broken> {
-        let mut holders: BTreeMap<Ino, u32> = BTreeMap::new();
+        let mut keepers: BTreeMap<Ino, u32> = BTreeMap::new();
         for ((session, ino), ()) in self.holds.iter() {
             ensure("I7", self.session_exists(*session), || format!("{ino:?} is held by {session:?}, which has ended"))?;
-            let count = holders.entry(*ino).or_default();
+            let count = keepers.entry(*ino).or_default();
             *count = count.saturating_add(1);
         }
-        ensure("I7", self.orphans.iter().eq(holders.iter()), || "wrong number of holders of an orphan".into())
+        ensure("I7", self.orphans.iter().eq(keepers.iter()), || "wrong number of keepers of an orphan".into())
     }
 
     /// Check the records of write-behind:
@@ -79,9 +79,9 @@ impl State {
     ///   sessions may have a share in such a directory.
     pub(super) fn check_delegations(&self) -> Result<(), Broken> {
         let Delegations { active, shares, queues, .. } = &self.delegations;
-        let share_count = |id: &SessionId| shares.iter().filter(|((_, holder), _)| holder == id).count();
+        let share_count = |id: &SessionId| shares.iter().filter(|((_, borrower), _)| borrower == id).count();
         // `Share::Above` is a share in a directory above the borrowed inodes. Any other share is that of the borrower.
-        let is_share_allowed = |ino, id, share| share == Share::Above || self.delegations.holder(ino) == Some(id);
+        let is_share_allowed = |ino, id, share| share == Share::Above || self.delegations.borrower(ino) == Some(id);
 
         // Reserved inode numbers must lie below `next_ino`, or the state would give them to other new inodes too.
         let queues_fit =

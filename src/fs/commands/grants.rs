@@ -154,7 +154,7 @@ impl State {
 
     /// Whether only this session would change the inode, and its shadow could predict the results.
     fn is_free_to_lend(&self, session: SessionId, ino: Ino, inode: &Inode) -> bool {
-        if ino == Ino::ROOT || self.delegations.holder(ino).is_some() {
+        if ino == Ino::ROOT || self.delegations.borrower(ino).is_some() {
             return false;
         }
         if self.is_used_by_others(session, ino, inode) {

@@ -54,15 +54,15 @@ impl State {
             return;
         }
         self.last_parents.insert(ino, parent);
-        let holders: Vec<_> =
+        let keepers: Vec<_> =
             self.sessions.iter().map(|(id, _)| *id).filter(|id| self.may_have_open(*id, ino)).collect();
-        if holders.is_empty() {
+        if keepers.is_empty() {
             return self.delete_inode(ino);
         }
-        for session in &holders {
+        for session in &keepers {
             self.holds.insert((*session, ino), ());
         }
-        self.orphans.insert(ino, u32::try_from(holders.len()).unwrap_or(u32::MAX));
+        self.orphans.insert(ino, u32::try_from(keepers.len()).unwrap_or(u32::MAX));
     }
 
     /// Whether a session may have this inode open, and so must become a holder.
@@ -86,7 +86,7 @@ impl State {
     }
 
     /// Forget all holders of an inode that is about to get a name. Does nothing if the inode is no orphan.
-    pub(super) fn remove_holders(&mut self, ino: Ino) {
+    pub(super) fn remove_keepers(&mut self, ino: Ino) {
         let was_orphan = self.orphans.remove(&ino).is_some();
         if !was_orphan {
             return;
@@ -103,14 +103,14 @@ impl State {
         if self.has_borrowed_inode(session, ino) {
             return;
         }
-        let was_holder = self.holds.remove(&(session, ino)).is_some();
-        if !was_holder {
+        let was_keeper = self.holds.remove(&(session, ino)).is_some();
+        if !was_keeper {
             return;
         }
 
-        let holders = self.orphans.get(&ino).copied().unwrap_or(0);
-        if holders > 1 {
-            self.orphans.insert(ino, holders.saturating_sub(1));
+        let keepers = self.orphans.get(&ino).copied().unwrap_or(0);
+        if keepers > 1 {
+            self.orphans.insert(ino, keepers.saturating_sub(1));
         } else {
             self.orphans.remove(&ino);
             self.delete_inode(ino);

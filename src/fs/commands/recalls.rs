@@ -129,8 +129,8 @@ impl State {
             Operand::Name(parent, name) => self.dentry(parent, name).map(|dentry| dentry.ino),
             Operand::Inode(_) | Operand::WithDirectories(_) | Operand::Read(_) | Operand::CheckedName(..) => None,
         };
-        let blocked_by_holder = |ino| self.delegations.blocked(self.delegations.holder(ino)?, Cause::Inode(ino));
-        found.extend(self.inodes_of(operand).filter_map(blocked_by_holder));
+        let blocked_by_borrower = |ino| self.delegations.blocked(self.delegations.borrower(ino)?, Cause::Inode(ino));
+        found.extend(self.inodes_of(operand).filter_map(blocked_by_borrower));
         if let Some(top) = affected_subtree {
             found.extend(self.delegations_below(top, Cause::Inode(top)));
         }

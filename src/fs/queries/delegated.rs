@@ -32,7 +32,7 @@ impl State {
 
     /// As [`State::blockers`], for a client whose paths begin at the directory `root`.
     pub(super) fn blockers_within(&self, root: Ino, query: &Query, asker: SessionId) -> Vec<Blocked> {
-        let mut blockers = self.holders_in_the_way(root, query, asker);
+        let mut blockers = self.borrowers_in_the_way(root, query, asker);
 
         // A test of a lock also waits for an overdue mount that holds a conflicting lock, with or without a delegation.
         // The leader ends that mount's session only when the state records that the lock is needed. A query cannot
@@ -48,15 +48,15 @@ impl State {
     }
 
     /// The delegations of other sessions that have an inode which the answer needs, once for each such inode.
-    fn holders_in_the_way(&self, root: Ino, query: &Query, asker: SessionId) -> Vec<Blocked> {
+    fn borrowers_in_the_way(&self, root: Ino, query: &Query, asker: SessionId) -> Vec<Blocked> {
         let delegations = &self.delegations;
-        let has_no_other_holders = delegations.active.iter().all(|(session, _)| *session == asker);
+        let has_no_other_borrowers = delegations.active.iter().all(|(session, _)| *session == asker);
         // `ReadWithoutRecall` is a deliberate bug for the simulation: the answer lacks the queued changes.
-        if has_no_other_holders || bugs::is_enabled(Bug::ReadWithoutRecall) {
+        if has_no_other_borrowers || bugs::is_enabled(Bug::ReadWithoutRecall) {
             return Vec::new();
         }
         let blocked_by_other = |ino| {
-            let other = delegations.holder(ino).filter(|session| *session != asker)?;
+            let other = delegations.borrower(ino).filter(|session| *session != asker)?;
             delegations.blocked(other, Cause::Inode(ino))
         };
         self.needed_by(root, query).into_iter().filter_map(blocked_by_other).collect()
@@ -120,14 +120,14 @@ impl State {
     }
 
     /// The sessions with a delegation that are silent beyond their lifetime.
-    pub fn overdue_holders(&self) -> impl Iterator<Item = SessionId> {
+    pub fn overdue_borrowers(&self) -> impl Iterator<Item = SessionId> {
         self.delegations.active.iter().map(|(session, _)| *session).filter(|session| self.is_overdue(*session))
     }
 
     /// The recorded losses, and the losses that would be recorded if the sessions of overdue holders ended now. Oldest
     /// first.
     pub(super) fn losses(&self) -> Vec<Loss> {
-        let threatened = self.overdue_holders().filter_map(|session| self.loss_of(session, LossCause::Silent));
+        let threatened = self.overdue_borrowers().filter_map(|session| self.loss_of(session, LossCause::Silent));
         let mut losses: Vec<Loss> = self.recorded_losses().cloned().chain(threatened).collect();
         losses.sort_by_key(|loss| loss.time);
         losses

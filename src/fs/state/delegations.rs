@@ -101,7 +101,7 @@ impl Delegations {
     /// A holder may have created an inode whose creation is still in its queue, so that the state lacks the inode.
     /// Another client can already name that inode by an NFS handle. So the unused numbers that are reserved for a
     /// holder count as borrowed too.
-    pub fn holder(&self, ino: Ino) -> Option<SessionId> {
+    pub fn borrower(&self, ino: Ino) -> Option<SessionId> {
         if let Some((session, _)) = self.shares_of(ino).find(|(_, share)| *share == Share::Held) {
             return Some(session);
         }

@@ -62,7 +62,7 @@ impl State {
             // `shares` marks the inodes that each delegation involves, so the shares of this session must go too. The
             // map is ordered by inode, and they are scattered over it. So it is built anew from the other shares.
             let old_shares = std::mem::take(shares);
-            let of_others = old_shares.iter().filter(|((_, holder), _)| *holder != id);
+            let of_others = old_shares.iter().filter(|((_, borrower), _)| *borrower != id);
             shares.extend(of_others.map(|(key, share)| (*key, *share)));
         });
     }

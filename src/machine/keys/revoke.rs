@@ -91,7 +91,7 @@ fn undelivered(list: &Path, count: usize) -> ExitError {
 
 /// The certificates that were invited under this name, and those with which a node has run on a host of this name.
 fn serials_named(ledger: &Ledger, name: &str) -> Vec<Serial> {
-    let invited = ledger.invited().filter(|key| key.invitation.name == name).map(|key| &key.holder.serial);
+    let invited = ledger.invited().filter(|key| key.invitation.name == name).map(|key| &key.subject.serial);
     let of_node = ledger.keys_of_nodes().filter(|(_, node)| is_called(node, name)).map(|(serial, _)| serial);
     invited.chain(of_node).cloned().collect()
 }

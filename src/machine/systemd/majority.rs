@@ -4,9 +4,9 @@
 //! services of the slow one could not save their data. So each machine announces its shutdown by *notices*, which are
 //! sessions with a known label. There are two kinds:
 //!
-//! * [`Notice::Mounts`] is open while the services and mounts of a machine still need the cluster. A node that the
+//! * [`Intent::Mounts`] is open while the services and mounts of a machine still need the cluster. A node that the
 //!   majority needs waits until all these notices are closed.
-//! * [`Notice::Node`] says that a node is about to stop, so that other nodes must not count on it for the majority.
+//! * [`Intent::Node`] says that a node is about to stop, so that other nodes must not count on it for the majority.
 //!
 //! A node opens its own notice before it reads those of the others. So of two nodes that stop together, at least one
 //! knows of the other, and they cannot both rely on each other for the majority.
@@ -15,7 +15,7 @@ use crate::remote::{Remote, all_sessions};
 use keelfs_base::timing::MAJORITY_TIMEOUT_LONG;
 use keelfs_client::Client;
 use keelfs_monitor::health::Readiness;
-use keelfs_monitor::notice::Notice;
+use keelfs_monitor::intent::Intent;
 use keelfs_proxy::{Failure, Proxy};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
@@ -28,7 +28,7 @@ const STAY_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Wait until no other shutdown needs this node. `notice` is the node's open [`Notice::Node`]. The caller then stops
+/// Wait until no other shutdown needs this node. `intent` is the node's open [`Intent::Node`]. The caller then stops
 /// the node. There are two cases:
 ///
 /// * A majority remains without this node. This returns the node's notice at once, and the caller must close it after
@@ -36,25 +36,25 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// * The majority needs this node, or the check has failed. This waits for the mounts, closes the notice itself, and
 ///   returns `None`. The caller could not close the notice after the node has ended, because closing a session needs a
 ///   majority.
-pub async fn wait_until_spare(remote: &Remote, notice: Proxy) -> Option<Proxy> {
-    let tree = Client::new(notice.clone(), MAJORITY_TIMEOUT_LONG);
+pub async fn wait_until_spare(remote: &Remote, intent: Proxy) -> Option<Proxy> {
+    let tree = Client::new(intent.clone(), MAJORITY_TIMEOUT_LONG);
     if matches!(does_majority_stay(remote, &tree).await, Ok(true)) {
-        return Some(notice);
+        return Some(intent);
     }
 
     // The majority needs this node. Give the other machines time to open their notices, and then wait for their mounts.
     sleep(STAY_TIME_MIN).await;
-    let mounts_end = wait_for_end_of(&tree, |other| matches!(other, Notice::Mounts(_)));
+    let mounts_end = wait_for_end_of(&tree, |other| matches!(other, Intent::Mounts(_)));
     let waited = timeout(STAY_TIME_MAX, mounts_end).await;
     if waited.is_err() {
         tracing::warn!("the node stops, although other machines are still shutting down and need it for a majority");
     }
-    notice.close().await;
+    intent.close().await;
 
     // Stay until the other nodes have closed their notices too, because closing a session needs a majority. A notice
     // that could not be closed would still exist when the cluster starts again, and would falsely announce a shutdown.
     // Another node may have just begun its own `STAY_TIME_MIN`, so the time limit includes that wait.
-    let nodes_end = wait_for_end_of(&tree, |other| matches!(other, Notice::Node(_)));
+    let nodes_end = wait_for_end_of(&tree, |other| matches!(other, Intent::Node(_)));
     let _ = timeout(STAY_TIME_MIN + NODE_TIMEOUT, nodes_end).await;
     None
 }
@@ -66,26 +66,26 @@ async fn does_majority_stay(remote: &Remote, tree: &Client) -> Result<bool, Fail
     // 1. Node 2 responds, and is ready.
     // 2. Node 2 ends, and its machine then closes its notice.
     // 3. This function finds no notice of node 2, and counts on a node that has ended.
-    let notices = all_notices(tree).await?;
+    let intents = all_intents(tree).await?;
     let roster = remote.client().roster(Instant::now() + MAJORITY_TIMEOUT_LONG).await?;
     let mut reports = remote.reports(&roster).await;
     // `Readiness` does not count a node that is `shutting_down`, which a report says as soon as the node's machine has
-    // begun to shut down. Here only a `Notice::Node` counts. A node without one has yet to make this same check, and
+    // begun to shut down. Here only a `Intent::Node` counts. A node without one has yet to make this same check, and
     // will stay if it is needed.
     for report in &mut reports {
-        report.shutting_down = notices.contains(&Notice::Node(report.id));
+        report.shutting_down = intents.contains(&Intent::Node(report.id));
     }
     Ok(Readiness::of(&reports, &roster).has_majority())
 }
 
-async fn all_notices(tree: &Client) -> Result<Vec<Notice>, Failure> {
+async fn all_intents(tree: &Client) -> Result<Vec<Intent>, Failure> {
     let sessions = all_sessions(tree).await?;
-    Ok(sessions.iter().filter_map(|session| Notice::parse(&session.label)).collect())
+    Ok(sessions.iter().filter_map(|session| Intent::parse(&session.label)).collect())
 }
 
 /// Wait until no such notice is left, or the majority is lost.
-async fn wait_for_end_of(tree: &Client, is_awaited: fn(Notice) -> bool) {
-    while all_notices(tree).await.is_ok_and(|notices| notices.into_iter().any(is_awaited)) {
+async fn wait_for_end_of(tree: &Client, is_awaited: fn(Intent) -> bool) {
+    while all_intents(tree).await.is_ok_and(|intents| intents.into_iter().any(is_awaited)) {
         sleep(POLL_INTERVAL).await;
     }
 }

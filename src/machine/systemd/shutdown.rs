@@ -10,8 +10,8 @@
 //! machines inform each other by *notices*. A notice is a session in the cluster with a known label, which other
 //! machines see in the list of sessions (see `majority`). This machine opens two kinds:
 //!
-//! 1. While its services and mounts stop, a [`Notice::Mounts`] asks the nodes of other machines to stay.
-//! 2. Before its node stops, a [`Notice::Node`] tells the other nodes not to count on that node for the majority.
+//! 1. While its services and mounts stop, a [`Intent::Mounts`] asks the nodes of other machines to stay.
+//! 2. Before its node stops, a [`Intent::Node`] tells the other nodes not to count on that node for the majority.
 //!
 //! No step is skipped because an earlier one has failed: each saves something that the others do not.
 
@@ -25,7 +25,7 @@ use crate::settings::SETTINGS;
 use futures_util::future::join_all;
 use keelfs_base::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
 use keelfs_fuse::table;
-use keelfs_monitor::notice::Notice;
+use keelfs_monitor::intent::Intent;
 use keelfs_net::{NodeId, NodeList};
 use keelfs_node::DataDirectory;
 use keelfs_proxy::Proxy;
@@ -60,9 +60,9 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
     }
 
     // Open the notices, which ask the nodes of other machines to stay until our mounts have ended.
-    let notices = notices(own_keys);
+    let intents = intents(own_keys);
     let deadline = Instant::now() + MAJORITY_TIMEOUT;
-    join_all(notices.iter().map(|notice| notice.session(deadline))).await;
+    join_all(intents.iter().map(|intent| intent.session(deadline))).await;
 
     match timeout(SERVICES_TIMEOUT, wait_for_services()).await {
         Ok(Ok(())) => {}
@@ -84,7 +84,7 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
     // Open the second notice before the first ones are closed. In a gap between them, the node would look ready, and
     // another machine could count on it and stop its own node.
     let node = StoppingNode::announce().await;
-    join_all(notices.iter().map(Proxy::close)).await;
+    join_all(intents.iter().map(Proxy::close)).await;
     if let Some(node) = node {
         node.stop().await;
     }
@@ -111,30 +111,30 @@ fn sync_mounts() {
     }
 }
 
-/// The proxies for the [`Notice::Mounts`], not yet opened: one for each mount of fstab, and one for the cluster of this
+/// The proxies for the [`Intent::Mounts`], not yet opened: one for each mount of fstab, and one for the cluster of this
 /// machine's node. Only the last one names that node. A line of fstab may mount another cluster, in which the same
 /// number would mean another node.
-fn notices(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Proxy> {
+fn intents(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Proxy> {
     let mut lines = fstab::lines();
     // Only lines that are mounted now need a cluster. A bind mount merely shows a part of another mount.
     lines.retain(|line| !line.is_bind() && points::found(&line.target) == Found::Ours);
-    let mut notices = Vec::new();
+    let mut intents = Vec::new();
     for line in &lines {
-        notices.extend(notice(mounts::cluster_of(line, own_keys, MAJORITY_TIMEOUT), None));
+        intents.extend(intent(mounts::cluster_of(line, own_keys, MAJORITY_TIMEOUT), None));
     }
 
     let data = mounts::data_of_node();
     if DataDirectory::exists(&data) {
         let node = DataDirectory::read_identity(&data).ok().map(|identity| identity.node);
-        notices.extend(notice(mounts::cluster_of_node(MAJORITY_TIMEOUT), node));
+        intents.extend(intent(mounts::cluster_of_node(MAJORITY_TIMEOUT), node));
     }
-    notices
+    intents
 }
 
 /// A proxy whose session, once it is opened, is the notice to this cluster. `node` is this machine's node in it.
-fn notice(cluster: ExitResult<Remote>, node: Option<NodeId>) -> Option<Proxy> {
+fn intent(cluster: ExitResult<Remote>, node: Option<NodeId>) -> Option<Proxy> {
     match cluster {
-        Ok(remote) => Some(remote.proxy(&Notice::Mounts(node).purpose())),
+        Ok(remote) => Some(remote.proxy(&Intent::Mounts(node).purpose())),
         Err(why) => {
             tracing::warn!("cannot announce the shutdown to the cluster: {why}");
             None
@@ -174,7 +174,7 @@ fn end(process: &Daemon, kind: &str) {
 /// This machine's node, which is about to stop.
 struct StoppingNode {
     process: Daemon,
-    /// The cluster, and the open [`Notice::Node`]. `None`: the notice could not be opened.
+    /// The cluster, and the open [`Intent::Node`]. `None`: the notice could not be opened.
     announced: Option<(Remote, Proxy)>,
 }
 
@@ -182,7 +182,7 @@ impl StoppingNode {
     /// Tells the other machines not to count on the node. `None`: no node runs.
     async fn announce() -> Option<StoppingNode> {
         let process = node_process().await?;
-        let announced = open_notice_of_node().await;
+        let announced = open_intent_of_node().await;
         if let Err(why) = &announced {
             tracing::warn!("the node stops, although other machines may need it for a majority: {why}");
         }
@@ -196,24 +196,24 @@ impl StoppingNode {
     async fn stop(self) {
         // If a majority remains without this node, the notice stays open until the node has ended, so that no other
         // node counts on this one meanwhile. Otherwise `wait_until_spare` closes the notice while a majority exists.
-        let open_notice = match self.announced {
-            Some((remote, notice)) => majority::wait_until_spare(&remote, notice).await,
+        let open_intent = match self.announced {
+            Some((remote, intent)) => majority::wait_until_spare(&remote, intent).await,
             None => None,
         };
         end_all(&[self.process], "node");
-        if let Some(notice) = open_notice {
-            notice.close().await;
+        if let Some(intent) = open_intent {
+            intent.close().await;
         }
     }
 }
 
-async fn open_notice_of_node() -> ExitResult<(Remote, Proxy)> {
+async fn open_intent_of_node() -> ExitResult<(Remote, Proxy)> {
     let node = DataDirectory::read_identity(&mounts::data_of_node())?.node;
     let remote = mounts::cluster_of_node(MAJORITY_TIMEOUT)?;
-    let notice = remote.proxy(&Notice::Node(node).purpose());
-    let opened = notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await;
+    let intent = remote.proxy(&Intent::Node(node).purpose());
+    let opened = intent.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await;
     opened.map_err(|why| ExitError::call("open", "a session", &why))?;
-    Ok((remote, notice))
+    Ok((remote, intent))
 }
 
 /// The process of the node's service. If systemd does not answer, this looks for a node that was started as the service

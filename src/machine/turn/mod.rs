@@ -4,7 +4,7 @@
 //! on, the cluster would halt. So before keelfs stops a node on purpose, the machine waits for its *turn*: no other
 //! machine has the turn, and a majority is ready without this machine's node.
 //!
-//! No node keeps track of turns. A machine that wants the turn opens a [`Notice::Turn`], which is a session. So the log
+//! No node keeps track of turns. A machine that wants the turn opens a [`Intent::Turn`], which is a session. So the log
 //! orders the notices, and the notice of a dead machine expires. One try has these steps:
 //!
 //! 1. Open the notice.
@@ -18,7 +18,7 @@
 //!
 //! A machine that gives up closes its notice, and tries again later. For example, machine 1 gives up because node 2 is
 //! not ready. A restart of node 2 may be the remedy, and an open notice of machine 1 would block that restart. So a
-//! machine that waits has only a [`Notice::Waiting`], for `keelfs status`.
+//! machine that waits has only a [`Intent::Waiting`], for `keelfs status`.
 //!
 //! `tests/models/turns.rs` shows that each of these rules is needed.
 //!
@@ -43,7 +43,7 @@ use crate::process::children::{Daemon, Service};
 use crate::remote::{Remote, all_sessions};
 use keelfs_base::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
 use keelfs_fs::SessionId;
-use keelfs_monitor::notice::Notice;
+use keelfs_monitor::intent::Intent;
 use keelfs_net::NodeId;
 use keelfs_node::DataDirectory;
 use keelfs_proxy::Proxy;
@@ -63,8 +63,8 @@ pub enum Awaited {
 
 /// Why this machine may stop its node now.
 pub enum Permission {
-    /// The machine has the turn, while the session of `notice` is open.
-    Turn { node: NodeId, notice: Proxy },
+    /// The machine has the turn, while the session of `intent` is open.
+    Turn { node: NodeId, intent: Proxy },
     /// The machine needs no turn.
     Exempt(Exemption),
 }
@@ -73,8 +73,8 @@ impl Permission {
     /// Lets the next machine have the turn. If this process ends without this call, the turn ends when its session
     /// expires.
     pub async fn release(self) {
-        if let Permission::Turn { notice, .. } = self {
-            notice.close().await;
+        if let Permission::Turn { intent, .. } = self {
+            intent.close().await;
         }
     }
 }
@@ -83,7 +83,7 @@ impl Permission {
 /// try. The wait also ends when the output has lost its reader. `show_step` gets a line whenever the machine begins to
 /// wait for something else.
 pub async fn wait(awaited: Awaited, limit: Duration, show_step: &dyn Fn(&str)) -> Result<Permission, Obstacle> {
-    let waiting = waiting_notice();
+    let waiting = waiting_intent();
     let outcome = try_repeatedly(awaited, limit, waiting.as_ref(), show_step).await;
     if let Some(waiting) = waiting {
         waiting.close().await;
@@ -97,10 +97,10 @@ pub async fn wait(awaited: Awaited, limit: Duration, show_step: &dyn Fn(&str)) -
     Ok(permission)
 }
 
-/// The proxy for this machine's [`Notice::Waiting`], not yet opened. `None`: the machine has no node.
-fn waiting_notice() -> Option<Proxy> {
+/// The proxy for this machine's [`Intent::Waiting`], not yet opened. `None`: the machine has no node.
+fn waiting_intent() -> Option<Proxy> {
     let node = DataDirectory::read_identity(&mounts::data_of_node()).ok()?.node;
-    Some(cluster().ok()?.proxy(&Notice::Waiting(node).purpose()))
+    Some(cluster().ok()?.proxy(&Intent::Waiting(node).purpose()))
 }
 
 async fn try_repeatedly(
@@ -155,26 +155,26 @@ async fn try_once(awaited: Awaited) -> Result<Permission, Obstacle> {
     // and from holding back the others if the user presses Ctrl-C.
     check(node, awaited, None).await?;
 
-    let notice = remote.proxy(&Notice::Turn(node).purpose());
-    let opened = notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await;
+    let intent = remote.proxy(&Intent::Turn(node).purpose());
+    let opened = intent.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await;
     let session = opened.map_err(|why| ExitError::call("open", "a session", &why))?;
     match check(node, awaited, Some(session)).await {
-        Ok(()) => Ok(Permission::Turn { node, notice }),
+        Ok(()) => Ok(Permission::Turn { node, intent }),
         Err(obstacle) => {
-            notice.close().await;
+            intent.close().await;
             Err(obstacle)
         }
     }
 }
 
-/// Steps 2 and 3 of a try. `own_notice` is the session of this machine's notice, once that is open.
-async fn check(node: NodeId, awaited: Awaited, own_notice: Option<SessionId>) -> Result<(), Obstacle> {
+/// Steps 2 and 3 of a try. `own_intent` is the session of this machine's notice, once that is open.
+async fn check(node: NodeId, awaited: Awaited, own_intent: Option<SessionId>) -> Result<(), Obstacle> {
     let remote = cluster()?;
     // Read the notices before asking the nodes. In the other order, a node could answer that it is ready, stop, and
     // have its notice closed before the notices are read.
-    let notices = open_notices(&remote).await?;
+    let intents = open_intents(&remote).await?;
     let roster = remote.roster().await?;
-    rule::check_notices(&notices, &roster, own_notice)?;
+    rule::check_intents(&intents, &roster, own_intent)?;
     let reports = remote.reports(&roster).await;
     rule::check_majority(&reports, &roster, node)?;
     match awaited {
@@ -184,10 +184,10 @@ async fn check(node: NodeId, awaited: Awaited, own_notice: Option<SessionId>) ->
 }
 
 /// The open notices, the oldest first.
-pub async fn open_notices(remote: &Remote) -> ExitResult<Vec<(SessionId, Notice)>> {
+pub async fn open_intents(remote: &Remote) -> ExitResult<Vec<(SessionId, Intent)>> {
     let tree = remote.tree().await?;
     let sessions = all_sessions(&tree).await.map_err(|why| ExitError::call("list", "the sessions", &why))?;
-    Ok(sessions.iter().filter_map(|entry| Some((entry.session, Notice::parse(&entry.label)?))).collect())
+    Ok(sessions.iter().filter_map(|entry| Some((entry.session, Intent::parse(&entry.label)?))).collect())
 }
 
 /// A new connection to the cluster, with a time limit of its own.

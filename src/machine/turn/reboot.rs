@@ -8,13 +8,13 @@
 //! process keeps the turn until `systemd::shutdown`, which runs when the shutdown begins, has opened its own notice.
 //! From then on, that notice keeps the other machines waiting until the node is down.
 
-use super::{Awaited, cluster, open_notices};
+use super::{Awaited, cluster, open_intents};
 use crate::error::{Context, Exit, ExitError, ExitResult};
 use crate::host::{manager, mounts};
 use crate::process::interruption::Interruption;
 use crate::process::programs::{self, ANSWER_TIMEOUT};
 use keelfs_base::timing::{MAJORITY_TIMEOUT, MAJORITY_TIMEOUT_LONG};
-use keelfs_monitor::notice::Notice;
+use keelfs_monitor::intent::Intent;
 use keelfs_net::NodeId;
 use keelfs_node::DataDirectory;
 use keelfs_proxy::Proxy;
@@ -54,7 +54,7 @@ pub async fn run(limit: Duration, show_step: &dyn Fn(&str), show_ordered: impl F
         && !has_shutdown_begun()
     {
         if let Some(announcement) = announcement {
-            announcement.notice.close().await;
+            announcement.intent.close().await;
         }
         permission.release().await;
         return Err(refusal);
@@ -68,7 +68,7 @@ pub async fn run(limit: Duration, show_step: &dyn Fn(&str), show_ordered: impl F
     if let Some(announcement) = announcement
         && timeout(MAJORITY_TIMEOUT_LONG, announcement.wait_until_repeated()).await.is_ok()
     {
-        announcement.notice.close().await;
+        announcement.intent.close().await;
         permission.release().await;
     }
     Ok(())
@@ -88,16 +88,16 @@ async fn wait_for_shutdown() {
 /// back only machines that ask for a turn. This notice also holds back `keelfs status --wait`, in all releases.
 struct Announcement {
     node: NodeId,
-    notice: Proxy,
+    intent: Proxy,
 }
 
 impl Announcement {
     /// `None`: the machine has no node, or reaches no majority.
     async fn open() -> Option<Announcement> {
         let identity = DataDirectory::read_identity(&mounts::data_of_node()).ok().filter(|own| !own.removed)?;
-        let notice = cluster().ok()?.proxy(&Notice::Mounts(Some(identity.node)).purpose());
-        notice.session(Instant::now() + MAJORITY_TIMEOUT).await.ok()?;
-        Some(Announcement { node: identity.node, notice })
+        let intent = cluster().ok()?.proxy(&Intent::Mounts(Some(identity.node)).purpose());
+        intent.session(Instant::now() + MAJORITY_TIMEOUT).await.ok()?;
+        Some(Announcement { node: identity.node, intent })
     }
 
     /// Waits until another session announces the shutdown of this node.
@@ -108,8 +108,8 @@ impl Announcement {
     }
 
     async fn is_repeated(&self) -> ExitResult<bool> {
-        let notices = open_notices(&cluster()?).await?;
-        let own = self.notice.live_session();
-        Ok(notices.iter().any(|(session, notice)| *session != own && notice.node() == Some(self.node)))
+        let intents = open_intents(&cluster()?).await?;
+        let own = self.intent.live_session();
+        Ok(intents.iter().any(|(session, intent)| *session != own && intent.node() == Some(self.node)))
     }
 }

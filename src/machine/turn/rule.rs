@@ -9,7 +9,7 @@
 use crate::error::ExitError;
 use keelfs_fs::SessionId;
 use keelfs_monitor::health::{NodeReport, Readiness};
-use keelfs_monitor::notice::Notice;
+use keelfs_monitor::intent::Intent;
 use keelfs_net::{NodeAddress, NodeId};
 use keelfs_raft::Roster;
 use std::fmt;
@@ -58,20 +58,20 @@ pub fn exemption(roster: &Roster, node: NodeId) -> Option<Exemption> {
     (1..=2).contains(&voters).then_some(Exemption::AlwaysNeeded(node))
 }
 
-/// Fails if another machine comes first. `notices` has the oldest notice first. `own` is the session of this machine's
+/// Fails if another machine comes first. `intents` has the oldest notice first. `own` is the session of this machine's
 /// notice; without one, the machine comes after all others.
-pub fn check_notices(notices: &[(SessionId, Notice)], roster: &Roster, own: Option<SessionId>) -> Result<(), Obstacle> {
+pub fn check_intents(intents: &[(SessionId, Intent)], roster: &Roster, own: Option<SessionId>) -> Result<(), Obstacle> {
     // A shutdown does not wait for anybody, so even a younger notice of a shutdown comes first.
     let is_voter = |node: &NodeId| roster.nodes.get(node).is_some_and(|entry| entry.voter);
-    if let Some(node) = notices.iter().filter_map(|(_, notice)| notice.node()).find(is_voter) {
+    if let Some(node) = intents.iter().filter_map(|(_, intent)| intent.node()).find(is_voter) {
         return Err(Obstacle::ShuttingDown(name(roster, node)));
     }
 
-    for (session, notice) in notices {
+    for (session, intent) in intents {
         if Some(*session) == own {
             return Ok(());
         }
-        if let Notice::Turn(node) = notice {
+        if let Intent::Turn(node) = intent {
             return Err(Obstacle::Taken(name(roster, *node)));
         }
     }
@@ -185,29 +185,29 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_oldest_notice_has_the_turn() {
-        let notices = [(SessionId(5), Notice::Turn(2)), (SessionId(7), Notice::Turn(1))];
-        let check = |own| check_notices(&notices, &roster(5), own);
+    fn the_oldest_intent_has_the_turn() {
+        let intents = [(SessionId(5), Intent::Turn(2)), (SessionId(7), Intent::Turn(1))];
+        let check = |own| check_intents(&intents, &roster(5), own);
         assert_eq!(check(Some(SessionId(5))), Ok(()));
         assert_eq!(check(Some(SessionId(7))), Err(Obstacle::Taken("node 2 (keel2)".into())));
         assert_eq!(check(None), Err(Obstacle::Taken("node 2 (keel2)".into())));
     }
 
     #[test]
-    fn an_expired_notice_gives_no_turn() {
-        assert!(matches!(check_notices(&[], &roster(3), Some(SessionId(5))), Err(Obstacle::Unknown(_))));
+    fn an_expired_intent_gives_no_turn() {
+        assert!(matches!(check_intents(&[], &roster(3), Some(SessionId(5))), Err(Obstacle::Unknown(_))));
     }
 
     #[test]
     fn the_shutdown_of_a_voter_has_the_turn_however_young_it_is() {
-        let check = |notice| {
-            check_notices(&[(SessionId(5), Notice::Turn(1)), (SessionId(7), notice)], &roster(5), Some(SessionId(5)))
+        let check = |intent| {
+            check_intents(&[(SessionId(5), Intent::Turn(1)), (SessionId(7), intent)], &roster(5), Some(SessionId(5)))
         };
-        for notice in [Notice::Mounts(Some(3)), Notice::Node(3)] {
-            assert_eq!(check(notice), Err(Obstacle::ShuttingDown("node 3 (keel3)".into())));
+        for intent in [Intent::Mounts(Some(3)), Intent::Node(3)] {
+            assert_eq!(check(intent), Err(Obstacle::ShuttingDown("node 3 (keel3)".into())));
         }
-        for notice in [Notice::Mounts(None), Notice::Mounts(Some(9)), Notice::Node(9)] {
-            assert_eq!(check(notice), Ok(()), "{notice:?}");
+        for intent in [Intent::Mounts(None), Intent::Mounts(Some(9)), Intent::Node(9)] {
+            assert_eq!(check(intent), Ok(()), "{intent:?}");
         }
     }
 

@@ -7,7 +7,7 @@
 use super::storage::StorageFault;
 use super::text::{Writer, text};
 use super::{backups, network, own_mount, process, snapshots, upkeep};
-use crate::notice::Notice;
+use crate::intent::Intent;
 use crate::{label, names};
 use keelfs_base::telemetry::timings::Timings;
 use keelfs_base::timing::LEADERLESS_TIME;
@@ -200,7 +200,7 @@ fn members(writer: &mut Writer, replica: &Replica, gauges: &Gauges) -> Result {
     let ready = replica.ready_members();
     // A machine announces its shutdown by opening a session with a known label.
     let stopping: BTreeSet<_> =
-        replica.state().session_labels().filter_map(|label| Notice::parse(label)?.node()).collect();
+        replica.state().session_labels().filter_map(|label| Intent::parse(label)?.node()).collect();
     let members = roster.nodes.keys().map(|node| (node, u64::from(stopping.contains(node))));
     writer.gauges(names::MEMBER_SHUTTING_DOWN, "1 while the member's machine shuts down", label::MEMBER, members)?;
 
@@ -334,7 +334,7 @@ fn write_behind(writer: &mut Writer, state: &State) -> Result {
     writer.gauge("keelfs_delegation_abandoned_timestamp_seconds", help, state.last_abandoned().seconds)?;
     // An overdue holder is a mount that has a delegation, and has been silent beyond its session's lifetime. It is
     // counted as a loss, although it may still come back.
-    let losses = state.recorded_losses().count() + state.overdue_holders().count();
+    let losses = state.recorded_losses().count() + state.overdue_borrowers().count();
     writer.gauge(names::LOSSES, "Recorded losses of such mounts, and those that are silent now", losses as u64)
 }
 
@@ -351,12 +351,12 @@ fn programs(writer: &mut Writer, state: &State) -> Result {
 }
 
 fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -> Result {
-    let holders = [("node", leases.nodes as u64), ("client", leases.clients as u64)];
+    let leaseholders = [("node", leases.nodes as u64), ("client", leases.clients as u64)];
     writer.gauges(
         "keelfs_leases",
         "Nodes and clients that may answer reads under a lease of this node",
         "holder",
-        holders,
+        leaseholders,
     )?;
     writer.gauge(
         names::SESSIONS,

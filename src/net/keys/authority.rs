@@ -69,16 +69,16 @@ impl Authority {
 
     /// What the certificates in this file say about their *holders*, the nodes or clients for which they were made. The
     /// result is never empty. Fails if this CA has not signed them all.
-    fn holders(&self, path: &Path) -> Result<Vec<Subject>> {
+    fn subjects(&self, path: &Path) -> Result<Vec<Subject>> {
         let all = certificates("the file", &read(path, Secret::No)?)?;
         // A holder's certificate may be followed by those of its issuers, which together form its chain. An issuer's
         // certificate names no role, so each certificate with a role begins a new chain.
         let chains = all.chunk_by(|_, next| Subject::of(next).is_none());
-        chains.map(|chain| self.holder(chain)).collect()
+        chains.map(|chain| self.subject(chain)).collect()
     }
 
     /// The holder of the first certificate in this chain. Fails unless the chain is valid now.
-    fn holder(&self, chain: &[CertificateDer]) -> Result<Subject> {
+    fn subject(&self, chain: &[CertificateDer]) -> Result<Subject> {
         self.trust.check_file("the certificate", chain)?;
         Subject::of(&chain[0]).ok_or_else(|| KeysError::new("it is neither a node's nor a client's".into()))
     }
@@ -117,12 +117,12 @@ pub fn create_authority(directory: &Path) -> Result<()> {
 
 /// Create the certificate directory of a node or a client, signed by the CA in another directory.
 pub fn issue(authority_directory: &Path, directory: &Path, role: Role) -> Result<()> {
-    create(authority_directory, directory, holder_params(role, role.name(), None)?)
+    create(authority_directory, directory, subject_params(role, role.name(), None)?)
 }
 
 /// Like [`issue`], for a client with a scoped certificate, which allows only what `limit` says.
 pub fn issue_scoped(authority_directory: &Path, directory: &Path, limit: &Limit) -> Result<()> {
-    create(authority_directory, directory, holder_params(Role::Client, SCOPED_NAME, Some(limit))?)
+    create(authority_directory, directory, subject_params(Role::Client, SCOPED_NAME, Some(limit))?)
 }
 
 /// Create a private key and a certificate with these parameters, and write the files of a certificate directory.
@@ -162,8 +162,8 @@ pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, 
     let mut serials = Vec::new();
     for path in keys {
         let file = if path.is_dir() { &path.join(CERTIFICATE) } else { path };
-        let holders = authority.holders(file).map_err(|why| failed("revoke", file, &why))?;
-        serials.extend(holders.into_iter().map(|holder| holder.serial));
+        let subjects = authority.subjects(file).map_err(|why| failed("revoke", file, &why))?;
+        serials.extend(subjects.into_iter().map(|subject| subject.serial));
     }
     revoke_serials(authority_directory, &serials, &authority.ledger()?)
 }
@@ -226,10 +226,10 @@ pub struct Issued {
 /// Read a certificate that the CA in this directory has signed.
 pub fn issued(authority_directory: &Path, certificate: &Path) -> Result<Issued> {
     let authority = Authority::open(authority_directory)?;
-    let mut holders = authority.holders(certificate).map_err(|why| failed("use", certificate, &why))?;
-    let holder = holders.remove(0);
-    let is_revoked = authority.ledger()?.is_revoked(&holder.serial);
-    Ok(Issued { role: holder.role, limit: holder.limit, is_revoked })
+    let mut subjects = authority.subjects(certificate).map_err(|why| failed("use", certificate, &why))?;
+    let subject = subjects.remove(0);
+    let is_revoked = authority.ledger()?.is_revoked(&subject.serial);
+    Ok(Issued { role: subject.role, limit: subject.limit, is_revoked })
 }
 
 /// Generate a key pair on the curve P-256.
@@ -253,7 +253,7 @@ fn authority_params() -> CertificateParams {
 
 /// The parameters of the certificate of a node or a client. The certificate states its role by `dns_name`, such as
 /// `node.keelfs`. A scoped certificate has a special name instead, and its `limit` as a URI.
-fn holder_params(role: Role, dns_name: &str, limit: Option<&Limit>) -> Result<CertificateParams> {
+fn subject_params(role: Role, dns_name: &str, limit: Option<&Limit>) -> Result<CertificateParams> {
     let mut params = base_params(&format!("keelfs {role}"), CERTIFICATE_TIME);
     let ascii = |text: &str| text.try_into().map_err(|why| KeysError::new(format!("cannot name a {role}: {why}")));
     params.subject_alt_names = vec![SanType::DnsName(ascii(dns_name)?)];

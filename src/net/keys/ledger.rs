@@ -64,7 +64,7 @@ pub struct Invitation {
 pub struct Invited {
     pub invitation: Invitation,
     /// The role, the scope and the serial number in the certificate.
-    pub holder: Subject,
+    pub subject: Subject,
     pub expires: SystemTime,
 }
 
@@ -151,9 +151,9 @@ impl Ledger {
     /// certificate keeps the name of its first invitation.
     fn add_invitation(&mut self, invitation: Invitation) -> Result<bool, BadEntry> {
         let certificate = CertificateDer::from(&invitation.certificate[..]);
-        let holder = Subject::of(&certificate).ok_or(BadEntry::Untrusted)?;
+        let subject = Subject::of(&certificate).ok_or(BadEntry::Untrusted)?;
         // A known serial number changes nothing in the ledger, so the signature need not be checked.
-        if self.invited.contains_key(&holder.serial) {
+        if self.invited.contains_key(&subject.serial) {
             return Ok(false);
         }
         if !self.trust.has_signed(&certificate) {
@@ -162,7 +162,7 @@ impl Ledger {
         let expires = self.trust.expiry(&certificate).or(Err(BadEntry::Untrusted))?;
 
         self.invited_bytes = size_with_entry(self.invited_bytes, &invitation.name, &certificate)?;
-        self.invited.insert(holder.serial.clone(), Invited { invitation, holder, expires });
+        self.invited.insert(subject.serial.clone(), Invited { invitation, subject, expires });
         Ok(true)
     }
 

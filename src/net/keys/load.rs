@@ -63,7 +63,7 @@ impl Keys {
             .map_err(|why| KeysError::new(format!("{KEY} holds no key: {why}")))?;
 
         trust.check_file(CERTIFICATE, &chain)?;
-        let Some(holder) = Subject::of(&chain[0]) else {
+        let Some(subject) = Subject::of(&chain[0]) else {
             return bad(format!("{CERTIFICATE} is neither a node's nor a client's: see `keelfs keys --help`"));
         };
         let lists = SignedList::parse_all(texts.revoked.as_deref(), &trust.authorities)?;
@@ -73,7 +73,7 @@ impl Keys {
         let client = client_config(provider.clone(), trust.roots.clone(), chain.clone(), key.clone_key());
         let server = server_config(provider, trust.verifier.clone(), chain.clone(), key);
         let loaded = LoadedKeys {
-            holder,
+            subject,
             expires: trust.expiry(&chain[0])?,
             ledger: Arc::new(Ledger::new(trust, lists)),
             reload_failed: false,

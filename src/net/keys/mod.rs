@@ -79,7 +79,7 @@ pub struct Keys {
 #[derive(Clone)]
 struct LoadedKeys {
     /// What the certificate of this process says about it.
-    holder: Subject,
+    subject: Subject,
     /// The last second in which that certificate is valid.
     expires: SystemTime,
     ledger: Arc<Ledger>,
@@ -97,17 +97,17 @@ impl fmt::Debug for Keys {
 
 impl Keys {
     pub fn role(&self) -> Role {
-        self.loaded.borrow().holder.role
+        self.loaded.borrow().subject.role
     }
 
     /// What this process may use, if its certificate is scoped. `None`: everything.
     pub fn limit(&self) -> Option<Arc<Limit>> {
-        self.loaded.borrow().holder.limit.clone()
+        self.loaded.borrow().subject.limit.clone()
     }
 
     /// The serial number of this process's certificate.
     pub fn serial(&self) -> Serial {
-        self.loaded.borrow().holder.serial.clone()
+        self.loaded.borrow().subject.serial.clone()
     }
 
     /// The last second in which this process's certificate is valid.

@@ -23,7 +23,7 @@ const CLOCK_CHECK: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub(crate) struct PeerCertificate {
     /// The role, the scope and the serial number in the certificate.
-    holder: Subject,
+    subject: Subject,
     /// The certificate, followed by those of its issuers if the other end has sent any.
     chain: Arc<[CertificateDer<'static>]>,
     /// The keys of this process. Their trusted CAs and their ledger decide whether the certificate is still accepted.
@@ -35,35 +35,35 @@ impl Keys {
     /// certificate, or it names no role.
     pub(crate) fn peer_certificate(&self, chain: Option<&[CertificateDer]>) -> Option<PeerCertificate> {
         let chain: Arc<[_]> = chain?.iter().map(|certificate| certificate.clone().into_owned()).collect();
-        let holder = Subject::of(chain.first()?)?;
-        Some(PeerCertificate { holder, chain, keys: self.clone() })
+        let subject = Subject::of(chain.first()?)?;
+        Some(PeerCertificate { subject, chain, keys: self.clone() })
     }
 }
 
 impl PeerCertificate {
     pub(crate) fn role(&self) -> Role {
-        self.holder.role
+        self.subject.role
     }
 
     /// A number that identifies the certificate, for [`Caller::key`](crate::Caller::key).
     pub(crate) fn id(&self) -> u64 {
-        self.holder.id()
+        self.subject.id()
     }
 
     /// If the certificate is scoped: its directory, and whether it may only read. `None`: it is not scoped.
     pub(crate) fn limit(&self) -> Option<Arc<Limit>> {
-        self.holder.limit.clone()
+        self.subject.limit.clone()
     }
 
     pub(crate) fn is_revoked(&self) -> bool {
-        self.keys.ledger().is_revoked(&self.holder.serial)
+        self.keys.ledger().is_revoked(&self.subject.serial)
     }
 
     /// Record in the ledger, in memory, that this certificate was used.
     pub(crate) fn record_use(&self) {
         // The field `node` is for the address of a node that runs with the certificate. Only that node records its
         // address, so the field is empty here. An error is ignored, because a full ledger must not keep anybody out.
-        let _ = self.keys.learn(Entry::Use { serial: self.holder.serial.clone(), node: String::new() });
+        let _ = self.keys.learn(Entry::Use { serial: self.subject.serial.clone(), node: String::new() });
     }
 
     /// Wait until a handshake would no longer accept this certificate, and return the reason. That can happen after a

@@ -417,7 +417,7 @@ fn a_ledger_of_format_1_is_read() {
     let keys = files.keys("ours/node");
     keys.keep_ledger_in(&fixture.join("ledger-1")).unwrap();
     let ledger = keys.ledger();
-    let invited = ledger.invited().map(|key| (&*key.invitation.name, ledger.is_revoked(&key.holder.serial)));
+    let invited = ledger.invited().map(|key| (&*key.invitation.name, ledger.is_revoked(&key.subject.serial)));
     assert_eq!(invited.collect::<Vec<_>>(), [("sold", true)]);
     assert_eq!(ledger.keys_of_nodes().map(|(_, node)| node).collect::<Vec<_>>(), ["127.0.0.1:7700"]);
 }

@@ -4,11 +4,11 @@
 //! put into a queue. A task, the *sender*, sends the numbered entries of that queue, and the cluster *confirms* them.
 //! If the session ends first, the queue is *given up*, and its changes are lost.
 //!
-//! The [`Holder`] has the queue and the delegation, and the calls share it with the sender under one lock. A call that
+//! The [`Borrower`] has the queue and the delegation, and the calls share it with the sender under one lock. A call that
 //! cannot go on wakes the sender, and checks again each time the sender has made progress. For example, `fsync` waits
 //! until the last queued change is confirmed.
 
-use super::holder::Holder;
+use super::borrower::Borrower;
 use super::programs::Programs;
 use crate::session::shared::ProxyParts;
 use futures_util::future::BoxFuture;
@@ -50,7 +50,7 @@ pub struct WriteBehindStatus {
 pub(crate) struct WriteBehindClient {
     pub(super) shared: Arc<ProxyParts>,
     pub(super) options: WriteBehind,
-    pub(super) holder: Mutex<Holder>,
+    pub(super) borrower: Mutex<Borrower>,
     /// Tells which program a caller belongs to, so that only the programs with lost changes get errors. If it is not
     /// set, all callers count as one program.
     pub(crate) programs: OnceLock<Arc<dyn Programs>>,
@@ -62,7 +62,7 @@ pub(crate) struct WriteBehindClient {
     pub(super) wake_sender: Notify,
     /// Tells a sender with requests in flight that the queue has enough data for a further request.
     pub(super) request_filled: Notify,
-    /// Tells the waiting calls that the sender may have changed `holder`.
+    /// Tells the waiting calls that the sender may have changed `borrower`.
     pub(super) progress: Notify,
 }
 
@@ -74,7 +74,7 @@ impl WriteBehindClient {
         WriteBehindClient {
             shared,
             options,
-            holder: Mutex::default(),
+            borrower: Mutex::default(),
             programs: OnceLock::new(),
             empty_shadow: Shadow::new(SessionId(0)),
             wake_sender: Notify::new(),
@@ -87,12 +87,12 @@ impl WriteBehindClient {
     pub(super) async fn wait_for<T>(
         &self,
         deadline: Instant,
-        mut check: impl FnMut(&mut Holder) -> Poll<T>,
+        mut check: impl FnMut(&mut Borrower) -> Poll<T>,
     ) -> Result<T, Failure> {
         loop {
             // Listen before the check, so that progress between the check and the wait is not missed.
             let progress = self.progress.notified();
-            let checked = check(&mut self.holder.lock());
+            let checked = check(&mut self.borrower.lock());
             if let Poll::Ready(value) = checked {
                 return Ok(value);
             }
@@ -106,29 +106,33 @@ impl WriteBehindClient {
     /// Do not count a call's wait for the cluster as a pause of its program. The [policy](super::policy) asks for a
     /// delegation only if changes follow each other quickly.
     pub fn exclude_wait(&self, since: Instant) {
-        self.holder.lock().policy.exclude_wait(since.elapsed(), Instant::now());
+        self.borrower.lock().policy.exclude_wait(since.elapsed(), Instant::now());
     }
 
     /// Wait until the sender has made this condition true.
-    pub(super) async fn wait_until(&self, deadline: Instant, is_true: impl Fn(&Holder) -> bool) -> Result<(), Failure> {
-        self.wait_for(deadline, |holder| if is_true(holder) { Poll::Ready(()) } else { Poll::Pending }).await
+    pub(super) async fn wait_until(
+        &self,
+        deadline: Instant,
+        is_true: impl Fn(&Borrower) -> bool,
+    ) -> Result<(), Failure> {
+        self.wait_for(deadline, |borrower| if is_true(borrower) { Poll::Ready(()) } else { Poll::Pending }).await
     }
 
     /// Wait until the cluster has the entry of the queue with this number, or the queue was given up.
     pub(super) async fn wait_confirmed(&self, entry: u64, deadline: Instant) -> Result<(), Failure> {
         // When the queue is given up, all its entries count as confirmed.
-        self.wait_until(deadline, |holder| holder.queue.confirmed >= entry).await
+        self.wait_until(deadline, |borrower| borrower.queue.confirmed >= entry).await
     }
 
     /// Wait until the cluster has all changes that were queued so far, or the queue was given up.
     pub(super) async fn wait_all_confirmed(&self, deadline: Instant) -> Result<(), Failure> {
-        let last = self.holder.lock().queue.last_change;
+        let last = self.borrower.lock().queue.last_change;
         self.wait_confirmed(last, deadline).await
     }
 
     /// Wait until all completed changes are durable. Fails if the caller may have lost changes.
     pub async fn sync(&self, deadline: Instant) -> Result<(), Failure> {
-        self.holder.lock().policy.charge_for_sync(Instant::now());
+        self.borrower.lock().policy.charge_for_sync(Instant::now());
         // `SyncWithoutWait` is a deliberate bug that the tests must find: `fsync` returns before changes are durable.
         if !bugs::is_enabled(Bug::SyncWithoutWait) {
             // After a timeout the changes stay queued, so their outcome is unknown.
@@ -140,43 +144,43 @@ impl WriteBehindClient {
 
     /// Send the queue, and return the delegation. Waits as long as the cluster keeps confirming entries.
     pub async fn close(&self) {
-        let lost_before = self.holder.lock().lost_changes;
+        let lost_before = self.borrower.lock().lost_changes;
         // Each round waits for one more entry. The last entry is the one that returns the delegation.
         loop {
             let confirmed = {
-                let mut holder = self.holder.lock();
-                holder.is_closing = true;
-                holder.next_grant = None;
-                if holder.delegation.is_none() && holder.queue.is_empty() {
+                let mut borrower = self.borrower.lock();
+                borrower.is_closing = true;
+                borrower.next_grant = None;
+                if borrower.delegation.is_none() && borrower.queue.is_empty() {
                     break;
                 }
-                if let Some(delegation) = &mut holder.delegation {
+                if let Some(delegation) = &mut borrower.delegation {
                     delegation.end();
                 }
-                holder.queue.confirmed
+                borrower.queue.confirmed
             };
             let waited = self.wait_confirmed(confirmed + 1, Instant::now() + self.options.close_time).await;
             if waited.is_err() {
                 // This empties the queue and drops the delegation, so the next round ends the loop.
-                self.give_up(&mut self.holder.lock(), "no majority has answered before the mount ended");
+                self.give_up(&mut self.borrower.lock(), "no majority has answered before the mount ended");
             }
         }
 
         // `note_closed` says that the last changes are durable, which is not true if the loop has given them up.
-        let has_lost_nothing = self.holder.lock().lost_changes == lost_before;
+        let has_lost_nothing = self.borrower.lock().lost_changes == lost_before;
         if has_lost_nothing && let Some(programs) = self.programs.get() {
             programs.note_closed();
         }
     }
 
     pub fn status(&self) -> WriteBehindStatus {
-        let holder = self.holder.lock();
+        let borrower = self.borrower.lock();
         WriteBehindStatus {
-            borrowed_inodes: holder.delegation.as_ref().map_or(0, |delegation| delegation.shadow.inodes()),
-            queued_changes: holder.queue.changes,
-            lost_changes: holder.lost_changes,
-            recalls: holder.recalls,
-            synchronous: holder.synchronous.iter().map(|(why, count)| (why.name(), *count)).collect(),
+            borrowed_inodes: borrower.delegation.as_ref().map_or(0, |delegation| delegation.shadow.inodes()),
+            queued_changes: borrower.queue.changes,
+            lost_changes: borrower.lost_changes,
+            recalls: borrower.recalls,
+            synchronous: borrower.synchronous.iter().map(|(why, count)| (why.name(), *count)).collect(),
         }
     }
 }

@@ -12,8 +12,8 @@
 //! * The client continues, but a program must not build on changes that nobody else will see. So the changes and syncs
 //!   of the affected programs fail. The front end, such as a mount, says which [programs](super::Programs) those are.
 
+use super::borrower::Borrower;
 use super::calls::WriteBehindClient;
-use super::holder::Holder;
 use crate::client::caller;
 use crate::session::shared::ProxyParts;
 use bytes::Bytes;
@@ -31,21 +31,21 @@ const REPORT_TIME: Duration = Duration::from_secs(10);
 pub(super) enum FenceCheck {
     /// The command is allowed even for a fenced program.
     Exempt,
-    /// The caller was not fenced when [`Holder::lost_changes`], the total of all losses so far, had this value.
+    /// The caller was not fenced when [`Borrower::lost_changes`], the total of all losses so far, had this value.
     Passed { total_lost: usize },
 }
 
 impl FenceCheck {
     /// Whether there was a loss since the check, which must then be repeated.
-    pub(super) fn is_outdated(self, holder: &Holder) -> bool {
-        matches!(self, FenceCheck::Passed { total_lost } if total_lost != holder.lost_changes)
+    pub(super) fn is_outdated(self, borrower: &Borrower) -> bool {
+        matches!(self, FenceCheck::Passed { total_lost } if total_lost != borrower.lost_changes)
     }
 }
 
 impl WriteBehindClient {
     /// Fail if the calling program may have lost changes.
     pub(super) async fn check_not_fenced(&self) -> Result<FenceCheck, Failure> {
-        let total_lost = self.holder.lock().lost_changes;
+        let total_lost = self.borrower.lock().lost_changes;
         let has_lost = match (self.programs.get(), caller::thread()) {
             (Some(programs), Some(thread)) => programs.has_lost(thread).await,
             // A command without a calling thread writes the pages of a mapped file back. Changes of mapped files are
@@ -61,10 +61,10 @@ impl WriteBehindClient {
     }
 
     /// Drop the queue and the delegation, and report what is lost. `why` is the cause, for the error message.
-    pub(super) fn give_up(&self, holder: &mut Holder, why: &str) {
-        let lost_count = self.record_loss(holder, why);
+    pub(super) fn give_up(&self, borrower: &mut Borrower, why: &str) {
+        let lost_count = self.record_loss(borrower, why);
 
-        let unsent_touches = holder.discard_queue_and_delegation();
+        let unsent_touches = borrower.discard_queue_and_delegation();
         if let Some(cache) = self.shared.cache.get() {
             // The cache gives no answers about the inodes and names that a queued change touches. Lift that block for
             // the unsent changes. For the changes in flight, the task that sends the queue lifts it.
@@ -75,22 +75,22 @@ impl WriteBehindClient {
 
         // Report even a count of 0. The cluster records a possible loss when a session ends with a delegation, and a
         // report of 0 removes that record. A proxy that is closing opens no new session, and so cannot report.
-        if !holder.is_closing {
-            let session = self.shared.client.holder_session();
+        if !borrower.is_closing {
+            let session = self.shared.client.borrower_session();
             tokio::spawn(report(Arc::downgrade(&self.shared), session, lost_count as u32));
         }
     }
 
     /// Count the queued changes as lost, and tell the user and the front end. Returns the number of these changes.
-    fn record_loss(&self, holder: &mut Holder, why: &str) -> usize {
-        let changed_inodes = holder.queue.changed_inodes();
+    fn record_loss(&self, borrower: &mut Borrower, why: &str) -> usize {
+        let changed_inodes = borrower.queue.changed_inodes();
         // A queue with only locks and closes has changed no inode, and counts as no loss. `LossIgnored` is a deliberate
         // bug that the tests must find: programs go on as if nothing were lost.
         if changed_inodes.is_empty() || bugs::is_enabled(Bug::LossIgnored) {
             return 0;
         }
-        let lost_count = holder.queue.changes;
-        holder.lost_changes += lost_count;
+        let lost_count = borrower.queue.changes;
+        borrower.lost_changes += lost_count;
         tracing::error!(
             "up to {lost_count} changes are lost, the last ones that programs have made, because {why}; restart those \
              programs, and repeat their work. `keelfs status` names the files"
@@ -100,7 +100,7 @@ impl WriteBehindClient {
         // inodes, which are all that the shadow holds, may have included lost changes. For these inodes, the mount must
         // go back to the cluster's older attributes.
         let delegated_inodes =
-            holder.delegation.as_ref().map(|delegation| delegation.shadow.held()).unwrap_or_default();
+            borrower.delegation.as_ref().map(|delegation| delegation.shadow.held()).unwrap_or_default();
         if let Some(programs) = self.programs.get() {
             programs.note_lost(&changed_inodes, &delegated_inodes);
         }

@@ -11,7 +11,7 @@
 //!    ([`changes`]). Queries about borrowed inodes go to the shadow too ([`reads`]).
 //! 3. A task, the [`sender`], sends the queue in order, and the cluster *confirms* its entries.
 //! 4. Another client lists the directory. Its node *recalls* the delegation, and waits. The sender sends the rest of
-//!    the queue, and then the *return*, which gives all inodes back ([`holder`]).
+//!    the queue, and then the *return*, which gives all inodes back ([`borrower`]).
 //!
 //! What a call of a program waits for depends on whether it needs the queued changes to be in the cluster:
 //!
@@ -25,11 +25,11 @@
 //! Invariant: the cluster always has a prefix of the changes that have completed in this client. [`loss`] says what
 //! happens if the rest cannot be sent.
 
+mod borrower;
 mod bursts;
 mod calls;
 mod changes;
 mod clock;
-mod holder;
 mod loss;
 mod policy;
 mod programs;

@@ -2,7 +2,7 @@
 //!
 //! With write-behind, a client *borrows* inodes: the cluster gives it a *delegation*, the sole right to change them for
 //! a time. The client queues its changes for the cluster, and applies them at once to the *shadow*, a state in memory
-//! with copies of these inodes. [`Holder`] has the shadow and the queue.
+//! with copies of these inodes. [`Borrower`] has the shadow and the queue.
 //!
 //! The cluster lacks the queued changes, but a program must see them. For example, a program has appended to a borrowed
 //! file. `stat` gets the new size from the shadow at once. The shadow has no contents, so a `read` of the new bytes
@@ -17,8 +17,8 @@
 //! The shadow does not know all names of a borrowed directory. So when the cluster says that a name does not exist
 //! there, the shadow remembers that, and can then create the name without another lookup.
 
+use super::borrower::Borrower;
 use super::calls::{PendingAnswer, WriteBehindClient};
-use super::holder::Holder;
 use crate::client::cache::CacheGuard;
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, LogIndex, Query, Refusal, syntax};
 use keelfs_protocol::{Failure, FileRange, READ_BYTES_MAX};
@@ -50,17 +50,17 @@ impl WriteBehindClient {
         query: &Query,
         from_cache: impl FnOnce() -> Option<Result<Answer, Refusal>>,
     ) -> Option<Result<Answer, Refusal>> {
-        let mut holder = self.holder.lock();
-        let Poll::Ready(source) = source(&holder, query) else { return None };
+        let mut borrower = self.borrower.lock();
+        let Poll::Ready(source) = source(&borrower, query) else { return None };
         if let Source::Shadow(answer) = source {
             return Some(answer);
         }
         let answer = from_cache()?;
         match &answer {
             // Future changes must get later times than those that the program sees here.
-            Ok(Answer::Attributes(found)) => holder.advance_seen_time(found),
-            // `holder` has been locked since before the cache was asked, so the delegation cannot have changed.
-            Err(Refusal::NoSuchName) => remember_missing_name(&mut holder, query),
+            Ok(Answer::Attributes(found)) => borrower.advance_seen_time(found),
+            // `borrower` has been locked since before the cache was asked, so the delegation cannot have changed.
+            Err(Refusal::NoSuchName) => remember_missing_name(&mut borrower, query),
             _ => {}
         }
         Some(answer)
@@ -72,12 +72,12 @@ impl WriteBehindClient {
     /// For a borrowed inode, the guard also has the attributes from the shadow. `None`: the kernel must not cache the
     /// attributes.
     pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
-        let holder = self.holder.lock();
+        let borrower = self.borrower.lock();
         let mut guard = self.shared.cache.get()?.block_invalidations();
-        let Poll::Ready(source) = source(&holder, &Query::Attributes { ino }) else { return None };
+        let Poll::Ready(source) = source(&borrower, &Query::Attributes { ino }) else { return None };
         if let Source::Shadow(answer) = source {
             let Ok(Answer::Attributes(attributes)) = answer else { return None };
-            guard.borrowed = Some((attributes, holder.delegation.as_ref()?.usable_time()));
+            guard.borrowed = Some((attributes, borrower.delegation.as_ref()?.usable_time()));
         }
         Some(guard)
     }
@@ -107,7 +107,7 @@ impl WriteBehindClient {
         cluster: &impl Fn(Query) -> PendingAnswer<'a>,
         deadline: Instant,
     ) -> Result<Answer, Failure> {
-        let delegation_before = match self.wait_for(deadline, |holder| source(holder, query)).await? {
+        let delegation_before = match self.wait_for(deadline, |borrower| source(borrower, query)).await? {
             Source::Shadow(answer) => return Ok(answer?),
             Source::Cluster { parent_delegation } => parent_delegation,
         };
@@ -119,13 +119,13 @@ impl WriteBehindClient {
         }
         let answer = cluster(query.clone()).await;
 
-        let mut holder = self.holder.lock();
-        let is_same_delegation = delegation_of_parent(&holder, query) == delegation_before;
+        let mut borrower = self.borrower.lock();
+        let is_same_delegation = delegation_of_parent(&borrower, query) == delegation_before;
         match &answer {
-            Ok(Answer::Attributes(found)) => holder.advance_seen_time(found),
+            Ok(Answer::Attributes(found)) => borrower.advance_seen_time(found),
             // Unless the directory was borrowed during the whole lookup, another client may have created the name.
             Err(Failure::Refused(Refusal::NoSuchName)) if is_same_delegation => {
-                remember_missing_name(&mut holder, query)
+                remember_missing_name(&mut borrower, query)
             }
             _ => {}
         }
@@ -135,7 +135,7 @@ impl WriteBehindClient {
     /// Whether the file has queued changes, but a read need not wait for them, because none of them alters these bytes.
     /// A change that is queued after this check is concurrent with the read, and so need not be visible.
     pub fn may_pass_queue(&self, range: FileRange) -> bool {
-        let queue = &self.holder.lock().queue;
+        let queue = &self.borrower.lock().queue;
         // Two kinds of reads must wait even if `alters` finds no change of their bytes:
         //
         // * An empty read. It overlaps no change, not even the creation of its file. If that creation is still queued,
@@ -149,39 +149,39 @@ impl WriteBehindClient {
 
     /// Wait until the cluster has the queued changes of this inode.
     pub async fn wait_for_changes_of(&self, ino: Ino, deadline: Instant) -> Result<(), Failure> {
-        let Some(entry) = self.holder.lock().queue.last_entry_changing(ino) else { return Ok(()) };
+        let Some(entry) = self.borrower.lock().queue.last_entry_changing(ino) else { return Ok(()) };
         self.wait_confirmed(entry, deadline).await
     }
 
     /// A program has got these attributes. Make sure that the times of future changes are later than the times in them.
     pub fn advance_seen_time(&self, inode: &Attributes) {
-        self.holder.lock().advance_seen_time(inode);
+        self.borrower.lock().advance_seen_time(inode);
     }
 
     /// Remember the entries that a program has listed. That helps to predict which inodes to borrow.
     pub fn remember_listing(&self, directory: Ino, entries: &[DirectoryEntry]) {
         let now = Instant::now();
-        let mut holder = self.holder.lock();
-        holder.policy.remember_page(directory, entries, now);
-        holder.walk.follow_listing(directory, entries, now);
+        let mut borrower = self.borrower.lock();
+        borrower.policy.remember_page(directory, entries, now);
+        borrower.walk.follow_listing(directory, entries, now);
     }
 }
 
 /// Who answers this query. `Pending` if the shadow has an answer, but its delegation is no longer usable: the query
 /// goes to the cluster when the inodes are returned.
-fn source(holder: &Holder, query: &Query) -> Poll<Source> {
-    if let Some(delegation) = &holder.delegation
+fn source(borrower: &Borrower, query: &Query) -> Poll<Source> {
+    if let Some(delegation) = &borrower.delegation
         && let Some(answer) = delegation.shadow.answer(query)
     {
         return if delegation.is_usable() { Poll::Ready(Source::Shadow(answer)) } else { Poll::Pending };
     }
-    Poll::Ready(Source::Cluster { parent_delegation: delegation_of_parent(holder, query) })
+    Poll::Ready(Source::Cluster { parent_delegation: delegation_of_parent(borrower, query) })
 }
 
 /// For a lookup: the id of the usable delegation that holds its directory, if any.
-fn delegation_of_parent(holder: &Holder, query: &Query) -> Option<LogIndex> {
+fn delegation_of_parent(borrower: &Borrower, query: &Query) -> Option<LogIndex> {
     let Query::Lookup { parent, .. } = query else { return None };
-    holder.usable_for(*parent)
+    borrower.usable_for(*parent)
 }
 
 /// The changes that a query needs, if the shadow cannot answer it.
@@ -207,10 +207,10 @@ fn needed_changes(query: &Query) -> NeededChanges {
 }
 
 /// If this query is a lookup in a borrowed directory, tell the shadow that the name does not exist.
-fn remember_missing_name(holder: &mut Holder, query: &Query) {
+fn remember_missing_name(borrower: &mut Borrower, query: &Query) {
     let Query::Lookup { parent, name } = query else { return };
-    let is_borrowed = holder.usable_for(*parent).is_some();
-    if is_borrowed && let Some(delegation) = &mut holder.delegation {
+    let is_borrowed = borrower.usable_for(*parent).is_some();
+    if is_borrowed && let Some(delegation) = &mut borrower.delegation {
         delegation.shadow.note_free(*parent, name);
     }
 }

@@ -36,8 +36,8 @@ async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
     loop {
         let _ = timeout(ROSTER_INTERVAL, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
-        // `holder_session` matters only for reads of files, and this task reads none.
-        let client = ClusterClient { inner, holder_session: Arc::default() };
+        // `borrower_session` matters only for reads of files, and this task reads none.
+        let client = ClusterClient { inner, borrower_session: Arc::default() };
         // Ask the node in use for the members. The probing runs only while that request has no response: it never ends
         // by itself, and is cancelled when the request ends.
         tokio::select! {

@@ -184,7 +184,7 @@ impl ClusterClient {
             // A command names a cluster time as proof that its program was still alive at that time. So build the
             // request first, which fixes the time, and check the program afterwards. In the other order, the program
             // could die in between, and the leader would accept its command with a time from after its death.
-            let request = self.as_holder(build_request(wait_ms(until)));
+            let request = self.as_borrower(build_request(wait_ms(until)));
             if C::IS_COMMAND && caller::is_gone() {
                 break;
             }
@@ -382,10 +382,10 @@ impl ClusterClient {
         deadline: Instant,
     ) -> Result<(C::Response, Bytes), TryError> {
         // A read names this client's session, so that the read does not end the client's own write-behind delegation.
-        self.send_once::<C>(target, self.as_holder(request), body, deadline).await
+        self.send_once::<C>(target, self.as_borrower(request), body, deadline).await
     }
 
-    /// As [`ClusterClient::try_at`], for a request that was made from a `C` by [`ClusterClient::as_holder`].
+    /// As [`ClusterClient::try_at`], for a request that was made from a `C` by [`ClusterClient::as_borrower`].
     async fn send_once<C: Call>(
         &self,
         target: &Route,

@@ -24,11 +24,11 @@ pub struct ClusterClient {
     /// The session in which this client has last asked for a delegation; 0 if it has never asked. With write-behind,
     /// the cluster delegates inodes to a session, their *holder*, and a read of such an inode normally ends the
     /// delegation. So this client's reads name the session, to show that they come from the holder itself.
-    pub(crate) holder_session: Arc<AtomicU64>,
+    pub(crate) borrower_session: Arc<AtomicU64>,
 }
 
 /// What the clones of a [`ClusterClient`] share. [`ClusterClient::for_session`] shares this too, but not
-/// `holder_session`.
+/// `borrower_session`.
 pub(super) struct ClientParts {
     /// The node of this process. `None`: the client uses `nodes`.
     pub(super) local_node: Option<Arc<dyn LocalNode>>,
@@ -104,12 +104,12 @@ impl ClusterClient {
             is_testing_lag: AtomicBool::default(),
             substitute: watch::Sender::default(),
         };
-        ClusterClient { inner: Arc::new(inner), holder_session: Arc::default() }
+        ClusterClient { inner: Arc::new(inner), borrower_session: Arc::default() }
     }
 
     /// A client with the same connections, for another session.
     pub(crate) fn for_session(&self) -> ClusterClient {
-        ClusterClient { inner: self.inner.clone(), holder_session: Arc::default() }
+        ClusterClient { inner: self.inner.clone(), borrower_session: Arc::default() }
     }
 
     /// The id that the nodes must have; nil: any.
@@ -118,13 +118,13 @@ impl ClusterClient {
     }
 
     /// The session that has last asked for a delegation; 0: none.
-    pub(crate) fn holder_session(&self) -> fs::SessionId {
-        fs::SessionId(self.holder_session.load(SeqCst))
+    pub(crate) fn borrower_session(&self) -> fs::SessionId {
+        fs::SessionId(self.borrower_session.load(SeqCst))
     }
 
-    /// Add `holder_session` to a query or a read, so that the request does not end this client's own delegation.
-    pub(super) fn as_holder(&self, request: impl Call) -> Request {
-        request.into().with_holder(self.holder_session())
+    /// Add `borrower_session` to a query or a read, so that the request does not end this client's own delegation.
+    pub(super) fn as_borrower(&self, request: impl Call) -> Request {
+        request.into().with_borrower(self.borrower_session())
     }
 
     /// Whether the certificate of this client is scoped to a directory, or to reading.

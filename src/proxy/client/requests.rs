@@ -133,7 +133,7 @@ impl ClusterClient {
         deadline: Instant,
     ) -> Option<(C::Response, Bytes)> {
         let until = deadline.min(Instant::now() + LEASED_REQUEST_TIME);
-        let request = self.as_holder(request(wait_ms(until)));
+        let request = self.as_borrower(request(wait_ms(until)));
         let is_download = ConnectionKind::of_request(&request, &Bytes::new()) == ConnectionKind::Download;
         let until = if is_download { deadline.min(Instant::now() + STALL_TIME) } else { until };
         self.send_once::<C>(&Route::Remote(node), request, &Bytes::new(), until).await.ok()
@@ -180,7 +180,7 @@ impl ClusterClient {
     /// need not wait. `None`: the try has failed, or the read was refused.
     pub(crate) async fn read_ahead(&self, node: SocketAddr, range: FileRange) -> Option<(LeasedHead, Bytes)> {
         let to = Destination { address: node, node: None, lane: ConnectionKind::Bulk };
-        let request = self.as_holder(LeasedRead { range, wait_ms: wait_ms(Instant::now() + LEASED_REQUEST_TIME) });
+        let request = self.as_borrower(LeasedRead { range, wait_ms: wait_ms(Instant::now() + LEASED_REQUEST_TIME) });
         let deadline = Instant::now() + STALL_TIME;
         let (response, bytes) = self.inner.links.send(to, request, Bytes::new(), deadline).await.ok()?;
         let Ok(Ok(head)) = LeasedRead::from_response(response) else { return None };

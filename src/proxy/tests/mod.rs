@@ -329,10 +329,10 @@ async fn a_read_larger_than_one_response_is_complete_and_of_one_version() {
 async fn an_open_file_exists_until_its_last_close() {
     let cluster = Cluster::new();
     let (address, _guard) = cluster.serve().await;
-    let (holder, other) = (client(&[address]), client(&[address]));
-    let ino = make_file(&holder).await;
+    let (borrower, other) = (client(&[address]), client(&[address]));
+    let ino = make_file(&borrower).await;
     let others_session = other.session(later()).await.unwrap();
-    assert!(holder.opened(ino));
+    assert!(borrower.opened(ino));
     let unlink = Command::Unlink { parent: Ino::ROOT, name: name("f"), expected: Some(ino) };
     assert_eq!(submit(&other, unlink, "").await.map(drop), Ok(()));
     let attributes = Query::Attributes { ino };
@@ -340,12 +340,12 @@ async fn an_open_file_exists_until_its_last_close() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(!other.opened(ino), "it was reported as not in use");
-    assert!(holder.query(attributes.clone(), later()).await.is_ok(), "it is open");
-    holder.closed(ino);
-    while holder.query(attributes.clone(), later()).await.is_ok() {
+    assert!(borrower.query(attributes.clone(), later()).await.is_ok(), "it is open");
+    borrower.closed(ino);
+    while borrower.query(attributes.clone(), later()).await.is_ok() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert!(!holder.opened(ino));
+    assert!(!borrower.opened(ino));
 }
 
 #[cfg(test)]

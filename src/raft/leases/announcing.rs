@@ -6,7 +6,7 @@
 //! *announces* the entries up to 43, which lets all nodes apply them. The entries 44 and 45 wait for the next report of
 //! node 2, or for the end of its lease.
 
-use super::holders::HolderId;
+use super::leaseholders::LeaseholderId;
 use super::table::LeaseTable;
 use super::{IDLE_TIME, Leases};
 use crate::base::types::LogId;
@@ -71,7 +71,7 @@ impl Leases {
             let table = self.table.lock();
             let now = Instant::now();
             let end_of_clients = table.clients.last_end().filter(|end| *end > now);
-            table.holders.ends(now).chain(end_of_clients).min()
+            table.leaseholders.ends(now).chain(end_of_clients).min()
         };
         let deadline = end.unwrap_or_else(|| Instant::now() + IDLE_TIME);
         let _ = timeout_at(deadline.into(), event).await;
@@ -88,7 +88,7 @@ impl Leases {
     /// append. A report of another term is ignored, because it is about the entries of another leader.
     pub fn record_report(&self, node: NodeId, report: &LeaseRequest) {
         if self.trust.leader().is_some_and(|leader| leader.term == report.term) {
-            self.table.lock().holders.record_heard(HolderId { node, run: report.run }, report.heard);
+            self.table.lock().leaseholders.record_heard(LeaseholderId { node, run: report.run }, report.heard);
             self.wake_waiters();
         }
     }
@@ -103,7 +103,7 @@ impl LeaseTable {
         let announced = if bugs::is_enabled(Bug::AnnouncedUnheard) {
             committed
         } else {
-            self.holders.heard_by_all(committed, now).min(heard_here)
+            self.leaseholders.heard_by_all(committed, now).min(heard_here)
         };
         self.announced = self.announced.max(announced);
         announced

@@ -20,8 +20,8 @@ impl Leases {
         // The deliberate bug transfers leadership while the leases last.
         if !bugs::is_enabled(Bug::TransferAtOnce) {
             self.wait_until_end(|table| {
-                // `holders` has the leases of other nodes, and `clients` those of this node's own clients.
-                let end_of_nodes = table.holders.ends(Instant::now()).max();
+                // `leaseholders` has the leases of other nodes, and `clients` those of this node's own clients.
+                let end_of_nodes = table.leaseholders.ends(Instant::now()).max();
                 end_of_nodes.max(table.clients.last_end())
             })
             .await;

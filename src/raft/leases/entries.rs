@@ -69,8 +69,8 @@ impl Leases {
             table.touches.forget_applied(self.published.applied().0);
             // Only a leader gives leases to nodes, and it announces entries before it applies them. So the holders may
             // apply these entries too. Wake the task that tells them.
-            let has_holders = table.holders.nodes(Instant::now()).next().is_some();
-            if has_holders {
+            let has_leaseholders = table.leaseholders.nodes(Instant::now()).next().is_some();
+            if has_leaseholders {
                 self.announcement_wanted.notify_one();
             }
         }

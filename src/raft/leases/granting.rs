@@ -11,7 +11,7 @@
 
 use super::Leases;
 use super::clients::{RequestId, drop_everything};
-use super::holders::HolderId;
+use super::leaseholders::LeaseholderId;
 use super::table::LeaseTable;
 use super::trust::Promise;
 use crate::peers::messages::{LeaseAnswer, LeaseRequest};
@@ -39,8 +39,8 @@ impl Leases {
     pub fn lease(&self, node: NodeId, request: &LeaseRequest) -> LeaseAnswer {
         let arrived = Instant::now();
         let promise = self.trust.promise();
-        let holder = HolderId { node, run: request.run };
-        let answer = self.table.lock().lease(holder, request, promise, arrived);
+        let leaseholder = LeaseholderId { node, run: request.run };
+        let answer = self.table.lock().lease(leaseholder, request, promise, arrived);
         // Committed entries may have waited for this report, or for the end of this lease. Wake the task that tells the
         // holders how far they may apply, and the tasks that wait to apply entries here.
         self.announcement_wanted.notify_one();
@@ -130,14 +130,14 @@ impl LeaseTable {
     /// See [`Leases::lease`]. Without the `promise` of a trusted leader, no lease is given.
     fn lease(
         &mut self,
-        holder: HolderId,
+        leaseholder: LeaseholderId,
         request: &LeaseRequest,
         promise: Option<Promise>,
         arrived: Instant,
     ) -> LeaseAnswer {
         let no_lease = LeaseAnswer::default();
         if request.ends {
-            self.holders.remove(holder);
+            self.leaseholders.remove(leaseholder);
             return no_lease;
         }
         let Some(promise) = promise else { return no_lease };
@@ -146,11 +146,11 @@ impl LeaseTable {
         let log_end = self.received();
         if self.is_stopping {
             // Extend no lease, but record what the holder has heard: committed entries may be waiting for that.
-            self.holders.renew(holder, heard, log_end, arrived, arrived);
+            self.leaseholders.renew(leaseholder, heard, log_end, arrived, arrived);
             return no_lease;
         }
         let wanted_end = promise.until.min(arrived + LEASE_TIME);
-        let until = self.holders.renew(holder, heard, log_end, wanted_end, arrived);
+        let until = self.leaseholders.renew(leaseholder, heard, log_end, wanted_end, arrived);
         let micros = until.saturating_duration_since(arrived).as_micros() as u64;
         // Entries up to `log_end` may have become visible without waiting for a new holder. So such a holder must apply
         // them before it answers anything.

@@ -20,7 +20,7 @@
 //! * **Hearing.** An entry *touches* the answers that it may outdate. A node with a lease *reports* each entry to the
 //!   leader, once the node's clients have dropped those answers. The entry need not be durable yet.
 //! * **Announcing.** A committed entry is applied and shown only when every holder has heard it. A holder whose lease
-//!   has ended no longer counts ([`holders`]).
+//!   has ended no longer counts ([`leaseholders`]).
 //! * **Local answers.** A node with a lease answers from its state. An entry that the node has heard may be visible
 //!   elsewhere already. So an answer that such an entry touches waits until the node has applied it ([`touches`]).
 //! * **Client lease.** A client with a lease may cache its node's answers until it is told to drop them ([`clients`]).
@@ -52,7 +52,7 @@ mod cost;
 mod ending;
 mod entries;
 mod granting;
-mod holders;
+mod leaseholders;
 mod reads;
 mod table;
 mod tasks;
@@ -112,10 +112,10 @@ impl Leases {
     }
 
     /// The nodes and the clients that have a lease of this node now.
-    pub fn holders(&self) -> LeaseCounts {
+    pub fn leaseholders(&self) -> LeaseCounts {
         let table = self.table.lock();
         let now = Instant::now();
-        LeaseCounts { nodes: table.holders.nodes(now).count(), clients: table.clients.count(now) }
+        LeaseCounts { nodes: table.leaseholders.nodes(now).count(), clients: table.clients.count(now) }
     }
 
     /// How much this node's leases have delayed the changes of other machines, since the start of this process.

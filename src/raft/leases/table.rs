@@ -15,7 +15,7 @@
 
 use super::clients::Clients;
 use super::cost::Cost;
-use super::holders::Holders;
+use super::leaseholders::Leaseholders;
 use super::touches::Touches;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_net::NodeId;
@@ -30,7 +30,7 @@ pub(super) struct LeaseTable {
     /// The leases that this node has given to its clients.
     pub(super) clients: Clients,
     /// The leases that this node, as the leader, has given to other nodes.
-    pub(super) holders: Holders,
+    pub(super) leaseholders: Leaseholders,
     /// The lease that the leader has given to this node. It may have ended.
     pub(super) lease: Option<NodeLease>,
     /// Tells the leader this holder from the node's earlier ones. It changes with each start, and each returned lease.

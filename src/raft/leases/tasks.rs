@@ -215,7 +215,7 @@ impl Leases {
         if !is_announced_entry_own {
             return None;
         }
-        let mut nodes: Vec<_> = table.holders.nodes(Instant::now()).collect();
+        let mut nodes: Vec<_> = table.leaseholders.nodes(Instant::now()).collect();
         nodes.retain(|node| table.mark_told(*node, announced));
         Some(Announcement { id: LogId::new(leader, announced), nodes })
     }

@@ -184,7 +184,7 @@ fn an_entry_touches_what_the_entries_before_it_have_made() {
     assert_eq!(node.invalidation().through, node.last());
     assert_eq!(node.missing(named(70)), Some(expiry));
     assert_eq!(node.missing(named(3)), Some(expiry + 1));
-    assert_eq!(node.missing(Object::Inode(Ino(3))), Some(expiry + 2), "the last holder deletes the orphan");
+    assert_eq!(node.missing(Object::Inode(Ino(3))), Some(expiry + 2), "the last keeper deletes the orphan");
     assert_eq!(node.missing(named(71)), None);
     assert_eq!(node.leases.published.applied(), LogIndex(1), "readers see nothing of it");
 }

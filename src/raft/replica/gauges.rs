@@ -80,7 +80,7 @@ impl Replica {
             log_bytes_since_snapshot: self.parts.log.bytes_since(snapshot_index),
             // The log times only one kind of operation, so there is at most one histogram.
             syncs: self.parts.log.syncs().histograms().next().map(|(_, histogram)| histogram).unwrap_or_default(),
-            leases: self.parts.leases.holders(),
+            leases: self.parts.leases.leaseholders(),
             silences: progress::silences(&self.parts.metrics.now()).collect(),
         }
     }

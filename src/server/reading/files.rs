@@ -31,7 +31,7 @@ impl Reader {
         // `with_state` may ask several times, and listing the extents of the range may be slow. So ask about an empty
         // range, which has the same version, blockers and dependencies as the real one.
         let empty = content_query(FileRange { length: 0, ..range });
-        let blockers = |state: &State| state.blockers(&empty, options.holder);
+        let blockers = |state: &State| state.blockers(&empty, options.borrower);
         let take_state = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));
         let LocalAnswer { value: state, dependencies } = self.with_state(options, blockers, take_state).await?;
         let version_in_state = content(&state, &empty).map(|content| content.version);

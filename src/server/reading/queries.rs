@@ -27,7 +27,7 @@ impl Reader {
             return Ok(LeasedAnswer { answer: answer(&state, query), dependencies: None, without_xattrs: Vec::new() });
         }
 
-        let blockers = |state: &State| state.blockers(query, options.holder);
+        let blockers = |state: &State| state.blockers(query, options.borrower);
         let evaluate = |state: &Arc<State>| {
             let answer = self.answer_with_log(state, query);
             let dependencies = state.dependencies(query, &answer);

@@ -45,7 +45,7 @@ pub(crate) struct ReadOptions {
     pub freshness: Freshness,
     /// The session of the client if it holds a delegation, which then does not block the client's own reads. Otherwise
     /// 0, which is the number of no session.
-    pub holder: SessionId,
+    pub borrower: SessionId,
     pub deadline: Instant,
 }
 

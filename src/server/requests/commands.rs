@@ -148,9 +148,9 @@ impl Server {
 
     /// Handle a `Flush`, with which a mount with write-behind sends its queued changes.
     pub(super) async fn respond_to_flush(&self, from: Option<NodeId>, flush: Flush, body: Bytes) -> Response {
-        let sender = if from.is_some() { FlushSender::ForwardingNode } else { FlushSender::Holder };
+        let sender = if from.is_some() { FlushSender::ForwardingNode } else { FlushSender::Borrower };
         // A forwarding node has counted the bytes already.
-        if sender == FlushSender::Holder {
+        if sender == FlushSender::Borrower {
             self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
         }
         respond::<Flush>(self.flush(flush, body, sender).boxed().await)

@@ -10,7 +10,7 @@
 //! * `wait_ms`: how long the client waits for the response.
 //! * `client_time`: the newest cluster time that the client of a command knows. The leader refuses the command as
 //!   *late* if that time is too old. `None`: the request carries no time.
-//! * `holder`: the client's session, if the client has a *delegation*: the sole right to change some inodes, for
+//! * `borrower`: the client's session, if the client has a *delegation*: the sole right to change some inodes, for
 //!   write-behind. A read of such an inode normally ends the delegation first, but the holder's own read must not.
 //!   Other clients have the session 0, which here and elsewhere means "no session".
 //!
@@ -92,7 +92,7 @@ impl Server {
     async fn execute(&self, from: Option<NodeId>, request: Request, body: Bytes) -> (Response, Bytes) {
         // A request may come in a wrapper that adds the client's time, or the holder. Take these wrappers off.
         let (request, client_time) = request.without_time();
-        let (request, holder) = request.without_holder();
+        let (request, borrower) = request.without_borrower();
         // Measure the duration until this guard is dropped. `position` is the number of the request's type.
         let _timed = self.inner.requests.begin(request.position());
         let ServerParts { replica, reader, .. } = &*self.inner;
@@ -100,8 +100,8 @@ impl Server {
             // These responses have a body.
             Request::Propose(propose) => return self.respond_to_propose(from, propose, body, client_time).await,
             Request::Submit(submit) => return self.respond_to_submit(submit, body, client_time).await,
-            Request::ReadFile(read) => return self.read_file(read, holder).await,
-            Request::LeasedRead(read) => return self.leased_read(read, holder).await,
+            Request::ReadFile(read) => return self.read_file(read, borrower).await,
+            Request::LeasedRead(read) => return self.leased_read(read, borrower).await,
             Request::ReadView(read) => return self.read_view(read).await,
             Request::FetchBody(fetch) => return self.fetch_body(fetch).await,
             Request::RenewLease(renew) => return self.renew_lease(renew).await,
@@ -110,8 +110,8 @@ impl Server {
 
             // These responses have no body.
             Request::Flush(flush) => self.respond_to_flush(from, flush, body).await,
-            Request::RunQuery(query) => self.run_query(query, holder).await,
-            Request::LeasedQuery(query) => self.leased_query(query, holder).await,
+            Request::RunQuery(query) => self.run_query(query, borrower).await,
+            Request::LeasedQuery(query) => self.leased_query(query, borrower).await,
             Request::ReadIndex(ask) => respond::<ReadIndex>(within(deadline(ask.wait_ms), replica.read_index()).await),
             Request::ConfirmIndex(confirm) => self.confirm_index(confirm).await,
             Request::NameSession(name) => self.name_session(name),
@@ -143,7 +143,9 @@ impl Server {
             Request::TestAddress(test) => respond::<TestAddress>(Ok(reaches(&test.node_address, test.token).await)),
 
             // These are the wrappers that were taken off above.
-            Request::TimelySubmit(_) | Request::TimelyPropose(_) | Request::HolderRead(_) => unreachable!("unwrapped"),
+            Request::TimelySubmit(_) | Request::TimelyPropose(_) | Request::BorrowerRead(_) => {
+                unreachable!("unwrapped")
+            }
         };
         (response, Bytes::new())
     }

@@ -12,7 +12,7 @@
 //! Many handlers get these values:
 //!
 //! * `wait_ms`: how long the client waits for the response.
-//! * `holder`: the client's session, if the client has a *delegation*: the sole right to change some inodes, for
+//! * `borrower`: the client's session, if the client has a *delegation*: the sole right to change some inodes, for
 //!   write-behind. A read of such an inode normally ends the delegation first, but the holder's own read must not.
 //!   Other clients have the session 0.
 
@@ -28,16 +28,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 impl Server {
-    fn read_options(&self, freshness: Freshness, holder: SessionId, wait_ms: u32) -> ReadOptions {
-        ReadOptions { freshness, holder, deadline: self.shorten_if_lagging(deadline(wait_ms)) }
+    fn read_options(&self, freshness: Freshness, borrower: SessionId, wait_ms: u32) -> ReadOptions {
+        ReadOptions { freshness, borrower, deadline: self.shorten_if_lagging(deadline(wait_ms)) }
     }
 
     pub(super) async fn run_query(
         &self,
         RunQuery { query, freshness, wait_ms }: RunQuery,
-        holder: SessionId,
+        borrower: SessionId,
     ) -> Response {
-        let options = self.read_options(freshness, holder, wait_ms);
+        let options = self.read_options(freshness, borrower, wait_ms);
         let answer = self.inner.reader.query(&query, options).map_ok(|leased| leased.answer).boxed();
         respond::<RunQuery>(self.unless_leaderless(freshness, answer).await)
     }
@@ -45,9 +45,9 @@ impl Server {
     pub(super) async fn leased_query(
         &self,
         LeasedQuery { query, wait_ms }: LeasedQuery,
-        holder: SessionId,
+        borrower: SessionId,
     ) -> Response {
-        let options = self.read_options(Freshness::Linearizable, holder, wait_ms);
+        let options = self.read_options(Freshness::Linearizable, borrower, wait_ms);
         let answer = self.inner.reader.query(&query, options).map_ok(Box::new).boxed();
         respond::<LeasedQuery>(self.unless_leaderless(Freshness::Linearizable, answer).await)
     }
@@ -55,9 +55,9 @@ impl Server {
     pub(super) async fn read_file(
         &self,
         ReadFile { range, freshness, wait_ms }: ReadFile,
-        holder: SessionId,
+        borrower: SessionId,
     ) -> (Response, Bytes) {
-        let read = self.inner.reader.read(range, self.read_options(freshness, holder, wait_ms)).boxed();
+        let read = self.inner.reader.read(range, self.read_options(freshness, borrower, wait_ms)).boxed();
         let without_dependencies = read.map_ok(|result| result.map(|(leased, bytes)| (leased.head, bytes)));
         self.respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, without_dependencies).await)
     }
@@ -65,9 +65,9 @@ impl Server {
     pub(super) async fn leased_read(
         &self,
         LeasedRead { range, wait_ms }: LeasedRead,
-        holder: SessionId,
+        borrower: SessionId,
     ) -> (Response, Bytes) {
-        let read = self.inner.reader.read(range, self.read_options(Freshness::Linearizable, holder, wait_ms)).boxed();
+        let read = self.inner.reader.read(range, self.read_options(Freshness::Linearizable, borrower, wait_ms)).boxed();
         self.respond_with_bytes::<LeasedRead, _>(self.unless_leaderless(Freshness::Linearizable, read).await)
     }
 

@@ -43,8 +43,8 @@ impl Server {
         blockers: impl Fn(&State) -> Vec<Blocked> + Send + Sync,
         evaluate: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>) + Send + Sync,
     ) -> Result<T, TryError> {
-        // The delegation of the session `holder` does not block the read. 0 stands for no session.
-        let options = ReadOptions { freshness, holder: SessionId(0), deadline: self.shorten_if_lagging(deadline) };
+        // The delegation of the session `borrower` does not block the read. 0 stands for no session.
+        let options = ReadOptions { freshness, borrower: SessionId(0), deadline: self.shorten_if_lagging(deadline) };
         let value = self.inner.reader.with_state(options, blockers, evaluate).map_ok(|local| local.value).boxed();
         self.unless_leaderless(freshness, value).await
     }

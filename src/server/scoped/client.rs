@@ -51,7 +51,7 @@ pub(super) struct ScopedClient<'a> {
     /// A read of a delegated inode waits for the end of the delegation, unless the reader holds that delegation itself.
     /// So a client with write-behind names its session in its reads; for other requests, this is [`NO_SESSION`]. The
     /// claim is not checked, because a false claim only gives this client old answers.
-    pub(super) holder: SessionId,
+    pub(super) borrower: SessionId,
 }
 
 impl ScopedClient<'_> {

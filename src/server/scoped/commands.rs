@@ -81,7 +81,7 @@ impl ScopedClient<'_> {
                 QueuedStep::Return => {}
             }
         }
-        server.flush(flush, body, FlushSender::Holder).await
+        server.flush(flush, body, FlushSender::Borrower).await
     }
 
     /// The inode of the client's directory. If that directory does not exist, the result is 0: no inode has this

@@ -49,10 +49,10 @@ impl ScopedServer {
         async move {
             let answered = match Server::decode(&message) {
                 Ok(request) => {
-                    // A client with write-behind wraps its reads in a request that names its session, the `holder`, so
+                    // A client with write-behind wraps its reads in a request that names its session, the `borrower`, so
                     // that they do not wait for the client's own delegation. Take that wrapper off.
-                    let (request, holder) = request.without_holder();
-                    let client = ScopedClient { scoped: &scoped, scope: &limit, certificate: key, holder };
+                    let (request, borrower) = request.without_borrower();
+                    let client = ScopedClient { scoped: &scoped, scope: &limit, certificate: key, borrower };
                     client.answer(request, message.body).await
                 }
                 Err(refused) => return refused,
@@ -160,7 +160,7 @@ impl ScopedClient<'_> {
                 return Err("clients with a scoped certificate keep no answers");
             }
             // The requests from `GetHash` to `GetActivity` get here only if the client does not see the whole tree.
-            // `TimelySubmit` and `HolderRead` only complete the `match`: `without_time` and `without_holder` have
+            // `TimelySubmit` and `BorrowerRead` only complete the `match`: `without_time` and `without_borrower` have
             // already replaced these wrappers by the requests inside them.
             Request::GetHash(_)
             | Request::GetMetrics(_)
@@ -175,7 +175,7 @@ impl ScopedClient<'_> {
             | Request::Propose(_)
             | Request::TimelyPropose(_)
             | Request::TimelySubmit(_)
-            | Request::HolderRead(_)
+            | Request::BorrowerRead(_)
             | Request::ReadIndex(_)
             | Request::ConfirmIndex(_)
             | Request::FetchBody(_)

@@ -6,7 +6,7 @@
 //!
 //! A mount with write-behind holds a *delegation* of some inodes, and may have changed them without telling any node. A
 //! query that needs such an inode waits until the delegation, its *blocker*, has ended. The client's own delegation,
-//! that of the session `self.holder`, does not block the client.
+//! that of the session `self.borrower`, does not block the client.
 
 use super::client::{NO_SESSION, ScopedClient};
 use crate::requests::respond;
@@ -38,7 +38,7 @@ impl ScopedClient<'_> {
                 return Vec::new();
             }
             match state.subtree(&self.scope.path, &may_use_orphan) {
-                Ok(subtree) => compute(|| subtree.blockers(query, self.holder)),
+                Ok(subtree) => compute(|| subtree.blockers(query, self.borrower)),
                 Err(_) => self.blockers_of_root(state),
             }
         };
@@ -57,7 +57,7 @@ impl ScopedClient<'_> {
     /// The delegations that must end if the client's directory does not exist. A mount with write-behind may have
     /// created the directory, and still have that change in its queue.
     pub(super) fn blockers_of_root(&self, state: &State) -> Vec<fs::Blocked> {
-        state.blockers(&Query::Resolve { path: self.scope.path.clone().into() }, self.holder)
+        state.blockers(&Query::Resolve { path: self.scope.path.clone().into() }, self.borrower)
     }
 
     /// Read from a file. The file must lie within the directory before and after the read: somebody may move it out,
@@ -79,7 +79,7 @@ impl ScopedClient<'_> {
         }
 
         // The file lies within the directory, so the ordinary server may read it.
-        let request = Request::from(read).with_holder(self.holder);
+        let request = Request::from(read).with_borrower(self.borrower);
         let (response, body) = self.pass_on(request, Bytes::new()).await;
 
         // Check again. This node's current state is at least as new as the one that was read, so there is no waiting.

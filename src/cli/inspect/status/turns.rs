@@ -5,19 +5,19 @@ use keelfs_machine::error::ExitResult;
 use keelfs_machine::remote::Remote;
 use keelfs_machine::turn;
 use keelfs_monitor::health::NodeReport;
-use keelfs_monitor::notice::Notice;
+use keelfs_monitor::intent::Intent;
 
 /// Prints which machine has the turn, and which machines wait for theirs.
 pub async fn show(remote: &Remote, reports: &[NodeReport], output: Output) -> ExitResult {
     // This output is only a hint, so `keelfs status` does not fail if the notices cannot be fetched.
-    let notices = turn::open_notices(remote).await.unwrap_or_default();
-    let notices: Vec<Notice> = notices.into_iter().map(|(_, notice)| notice).collect();
+    let intents = turn::open_intents(remote).await.unwrap_or_default();
+    let intents: Vec<Intent> = intents.into_iter().map(|(_, intent)| intent).collect();
     // The younger notices that ask for the turn will give up.
-    let oldest_turn = notices.iter().find(|notice| matches!(notice, Notice::Turn(_)));
+    let oldest_turn = intents.iter().find(|intent| matches!(intent, Intent::Turn(_)));
     for report in reports {
-        if oldest_turn == Some(&Notice::Turn(report.id)) {
+        if oldest_turn == Some(&Intent::Turn(report.id)) {
             output.print_text(&format!("the machine of {} has the turn", report.label()))?;
-        } else if notices.contains(&Notice::Waiting(report.id)) {
+        } else if intents.contains(&Intent::Waiting(report.id)) {
             output.print_text(&format!("the machine of {} waits for its turn", report.label()))?;
         }
     }

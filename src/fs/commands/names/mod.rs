@@ -66,7 +66,7 @@ impl State {
     /// Give a file this name, after the caller has checked it.
     pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
         // If the file is an orphan, it stops being one.
-        self.remove_holders(ino);
+        self.remove_keepers(ino);
         // The next two calls must see whether the file had a name so far, so they come before `add_name`.
         //
         // In a folder for temporary files, a file gets the folder's deadline with its first name. It loses that

@@ -17,20 +17,20 @@ impl Subtree<'_> {
     /// The delegations that must end before this query is answered. Inodes may be delegated to another mount for
     /// write-behind, and an answer about these inodes would lack the changes that are still in that mount's queue.
     ///
-    /// This is [`State::blockers`](crate::State::blockers) for the translated inode. `holder` is the client's own
+    /// This is [`State::blockers`](crate::State::blockers) for the translated inode. `borrower` is the client's own
     /// session, whose delegation does not count.
-    pub fn blockers(&self, query: &Query, holder: SessionId) -> Vec<Blocked> {
+    pub fn blockers(&self, query: &Query, borrower: SessionId) -> Vec<Blocked> {
         match query.inode().map(|ino| self.translated(ino)) {
-            Some(Ok(ino)) => self.state.blockers_within(self.root, &query.about(ino), holder),
+            Some(Ok(ino)) => self.state.blockers_within(self.root, &query.about(ino), borrower),
             // The client must not be able to recall delegations outside the directory.
             Some(Err(_outside)) => Vec::new(),
-            None => self.state.blockers_within(self.root, query, holder),
+            None => self.state.blockers_within(self.root, query, borrower),
         }
     }
 
     /// The first of the [`Subtree::blockers`].
-    pub fn blocks(&self, query: &Query, holder: SessionId) -> Option<Blocked> {
-        self.blockers(query, holder).first().copied()
+    pub fn blocks(&self, query: &Query, borrower: SessionId) -> Option<Blocked> {
+        self.blockers(query, borrower).first().copied()
     }
 
     /// Answer a query of the client, as the client may see the answer. The *dependencies* of the result are the names

@@ -53,7 +53,7 @@ impl State {
     fn session_items(&self) -> impl Iterator<Item = Item> + '_ {
         let sessions = self.sessions.iter().map(|(id, session)| (*id, session.clone()));
         let replies = self.replies.iter().map(|((id, sequence), outcome)| (*id, *sequence, outcome.clone()));
-        let orphans = self.orphans.iter().map(|(ino, holders)| (*ino, *holders));
+        let orphans = self.orphans.iter().map(|(ino, keepers)| (*ino, *keepers));
         let holds = self.holds.iter().map(|(key, ())| *key);
 
         batches(sessions, |(_, session)| session.label.len())

@@ -63,7 +63,7 @@ impl Call {
     /// `user.*` on links and on sticky directories, but it does not know the alias. So on those inodes, the mount lets
     /// only the owner use the alias. Otherwise every user could let the links of others expire, or set a time to live
     /// for new files in `/tmp`.
-    pub async fn check_alias_change(&self, ino: Ino) -> Result<(), Errno> {
+    pub async fn check_change_by_short_name(&self, ino: Ino) -> Result<(), Errno> {
         let attributes = self.attributes(ino).await?;
         let is_open_to_all = match attributes.kind {
             FileKind::Symlink => true,

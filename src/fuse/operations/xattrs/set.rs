@@ -159,8 +159,8 @@ impl Call {
         // Each virtual name has a short form, its *alias*: `keelfs.ttl` means `user.keelfs.ttl`. The kernel restricts
         // the names `user.*` on symbolic links and on sticky directories such as `/tmp`, because everybody may write to
         // those. The kernel does not know the aliases, so the mount must check them.
-        let is_alias = syntax::virtual_name(name).is_some() && !name.starts_with(VIRTUAL_PREFIX);
-        if is_alias { self.check_alias_change(ino).await } else { Ok(()) }
+        let is_short_name = syntax::virtual_name(name).is_some() && !name.starts_with(VIRTUAL_PREFIX);
+        if is_short_name { self.check_change_by_short_name(ino).await } else { Ok(()) }
     }
 }
 

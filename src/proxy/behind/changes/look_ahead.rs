@@ -20,7 +20,7 @@ pub(super) type PendingPrefetch<'a> = BoxFuture<'a, Option<Answer>>;
 
 impl WriteBehindClient {
     /// For a program that walks through a tree, such as `rm -r`: list the directories that it will reach
-    /// next, and put their inodes into `Holder::predicted`, so that the next grant includes them. The program later
+    /// next, and put their inodes into `Borrower::predicted`, so that the next grant includes them. The program later
     /// finds these listings in the cache. This stops at a directory that other clients use.
     pub(super) async fn look_ahead<'a>(&self, forecast: Forecast, prefetch: &impl Fn(Query) -> PendingPrefetch<'a>) {
         // The program will change the directories that it has entered and not yet left, as `rm -r` removes each of them
@@ -42,15 +42,15 @@ impl WriteBehindClient {
                 }
             }
 
-            let holder = self.holder.lock();
+            let borrower = self.borrower.lock();
             // An inode is *paused* if another client has needed it recently: no grant asks for it for a while.
-            let is_shared = inodes.iter().any(|ino| holder.policy.is_paused(*ino, Instant::now()));
-            inodes.retain(|ino| !holder.holds(*ino));
+            let is_shared = inodes.iter().any(|ino| borrower.policy.is_paused(*ino, Instant::now()));
+            inodes.retain(|ino| !borrower.holds(*ino));
             if is_shared || predicted.len() + inodes.len() > inodes_max {
                 break;
             }
             predicted.extend(inodes);
         }
-        self.holder.lock().predicted = predicted;
+        self.borrower.lock().predicted = predicted;
     }
 }

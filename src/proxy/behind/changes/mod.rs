@@ -1,7 +1,7 @@
 //! Decides whether a client with write-behind can complete a command in its own memory, and does so if it can.
 //!
 //! The client first *borrows* inodes from the cluster, by a log entry that is called a *grant*. It executes commands on
-//! its copies of these inodes, the *shadow*, and queues the commands. [`Holder`] has the shadow and the queue.
+//! its copies of these inodes, the *shadow*, and queues the commands. [`Borrower`] has the shadow and the queue.
 //!
 //! A task, the *sender*, sends the queue, asks for grants, and finally returns the inodes. A command that is not queued
 //! is *synchronous*: its caller sends it, and waits for the cluster.
@@ -27,8 +27,8 @@ mod steps;
 
 pub(crate) use steps::{CommandCall, Queueing};
 
+use super::borrower::Borrower;
 use super::calls::{PendingAnswer, WriteBehindClient};
-use super::holder::Holder;
 use super::loss::FenceCheck;
 use super::policy::Reason;
 use crate::session::shared::is_about_locks;
@@ -78,12 +78,12 @@ impl WriteBehindClient {
 
         let mut preparation = Preparation::default();
         let why_synchronous = loop {
-            let next_step = |holder: &mut Holder| {
+            let next_step = |borrower: &mut Borrower| {
                 // If queued changes were lost since the check, the calling program may be fenced by now.
-                if fence_check.is_outdated(holder) {
+                if fence_check.is_outdated(borrower) {
                     return Poll::Ready(NextStep::RepeatFenceCheck);
                 }
-                self.try_queue(holder, shadow_call, &mut preparation)
+                self.try_queue(borrower, shadow_call, &mut preparation)
             };
             match self.wait_for(deadline, next_step).await? {
                 NextStep::RepeatFenceCheck => fence_check = self.check_not_fenced().await?,
@@ -107,7 +107,7 @@ impl WriteBehindClient {
 
         self.prepare_synchronous(command, why_synchronous, deadline).await?;
         // The earlier changes may have been lost during that wait, instead of confirmed.
-        if !is_about_locks(command) && fence_check.is_outdated(&self.holder.lock()) {
+        if !is_about_locks(command) && fence_check.is_outdated(&self.borrower.lock()) {
             self.check_not_fenced().await?;
         }
         Ok(Queueing::Synchronous)
@@ -118,12 +118,12 @@ impl WriteBehindClient {
     async fn prepare_synchronous(&self, command: &Command, reason: Reason, deadline: Instant) -> Result<(), Failure> {
         let mut ending_delegation = None;
         {
-            let mut holder = self.holder.lock();
-            holder.policy.count_synchronous_change(reason, Instant::now());
-            *holder.synchronous.entry(reason).or_default() += 1;
+            let mut borrower = self.borrower.lock();
+            borrower.policy.count_synchronous_change(reason, Instant::now());
+            *borrower.synchronous.entry(reason).or_default() += 1;
             // The cluster executes a synchronous command on a borrowed inode only after the inode was returned. So end
             // the delegation now. Otherwise the cluster would have to ask for the return, which takes longer.
-            if let Some(delegation) = &mut holder.delegation
+            if let Some(delegation) = &mut borrower.delegation
                 && delegation.shadow.is_used_by(command)
             {
                 delegation.end();
@@ -133,7 +133,7 @@ impl WriteBehindClient {
 
         self.wait_all_confirmed(deadline).await?;
         if ending_delegation.is_some() {
-            self.wait_until(deadline, |holder| holder.delegation_id() != ending_delegation).await?;
+            self.wait_until(deadline, |borrower| borrower.delegation_id() != ending_delegation).await?;
         }
         Ok(())
     }

@@ -10,11 +10,11 @@
 //! * If the *policy* decides that a grant is not worthwhile, the command is *synchronous*: its caller sends it, and
 //!   waits for the cluster. So is a command that cannot be queued at all (`Reason::Command`).
 //!
-//! All choices are made under the lock of the [`Holder`], which has the shadow, the queue and the policy.
+//! All choices are made under the lock of the [`Borrower`], which has the shadow, the queue and the policy.
 
 use super::steps::{CommandCall, NextStep, Preparation};
+use crate::behind::borrower::Borrower;
 use crate::behind::calls::WriteBehindClient;
-use crate::behind::holder::Holder;
 use crate::behind::policy::{Decision, Reason};
 use crate::client::caller;
 use keelfs_fs::{Ino, Location, Plan};
@@ -26,20 +26,20 @@ impl WriteBehindClient {
     /// brought a grant, made space in the queue, or returned a delegation that is no longer usable.
     pub(super) fn try_queue(
         &self,
-        holder: &mut Holder,
+        borrower: &mut Borrower,
         call: CommandCall,
         preparation: &mut Preparation,
     ) -> Poll<NextStep> {
         let command = call.command;
         // The command of a killed program must not be queued. The synchronous path fails it without sending it.
-        if holder.is_closing || caller::is_gone() {
+        if borrower.is_closing || caller::is_gone() {
             return synchronous(Reason::Command);
         }
 
         // Without a delegation, an empty shadow tells what the command needs.
         let mut shadow = &self.empty_shadow;
-        if let Some(delegation) = &holder.delegation {
-            let accepts_changes = delegation.is_usable() && holder.queue.has_space();
+        if let Some(delegation) = &borrower.delegation {
+            let accepts_changes = delegation.is_usable() && borrower.queue.has_space();
             if !accepts_changes {
                 return Poll::Pending;
             }
@@ -59,14 +59,14 @@ impl WriteBehindClient {
             _ if command.changed_content().is_some_and(needs_version) => synchronous(Reason::Mapped),
             Plan::Ready { file: versioned_file } => {
                 let used = shadow.uses(command);
-                update_predictions(holder, used);
-                let outcome = self.execute(holder, call, versioned_file);
+                update_predictions(borrower, used);
+                let outcome = self.execute(borrower, call, versioned_file);
                 outcome.map_or(Poll::Pending, |outcome| Poll::Ready(NextStep::Done(outcome)))
             }
             Plan::Lacks { inodes, names } => {
                 // An earlier lookup only says what a grant should ask for. Forget it once that grant has come.
                 preparation.forget_granted(|ino| shadow.holds(ino));
-                prepare_grant(holder, inodes, names, preparation)
+                prepare_grant(borrower, inodes, names, preparation)
             }
         }
     }
@@ -74,7 +74,7 @@ impl WriteBehindClient {
 
 /// The next step for a command whose shadow lacks these `inodes`, and does not know which inodes have these `names`.
 fn prepare_grant(
-    holder: &mut Holder,
+    borrower: &mut Borrower,
     mut inodes: Vec<Ino>,
     names: Vec<Location>,
     preparation: &Preparation,
@@ -83,7 +83,7 @@ fn prepare_grant(
 
     // Ask the policy first, so that no lookup is made for a grant that the policy would reject.
     if !inodes.is_empty()
-        && let Decision::StaySynchronous(reason) = holder.policy.decide_grant(&inodes, Instant::now())
+        && let Decision::StaySynchronous(reason) = borrower.policy.decide_grant(&inodes, Instant::now())
     {
         return synchronous(reason);
     }
@@ -92,24 +92,24 @@ fn prepare_grant(
         return Poll::Ready(NextStep::LookUp(unknown));
     }
     if !preparation.has_looked_ahead
-        && let Some(forecast) = holder.walk.forecast(&inodes)
+        && let Some(forecast) = borrower.walk.forecast(&inodes)
     {
         return Poll::Ready(NextStep::LookAhead(forecast));
     }
 
     // Have the sender ask for a grant. If `inodes` is empty, the shadow lacks only numbers for new inodes, which each
     // grant supplies.
-    holder.next_grant.get_or_insert_default().extend(inodes);
+    borrower.next_grant.get_or_insert_default().extend(inodes);
     Poll::Pending
 }
 
 /// Count a queued change of these inodes. That serves only to predict which grants will save time.
-fn update_predictions(holder: &mut Holder, used: Vec<Ino>) {
+fn update_predictions(borrower: &mut Borrower, used: Vec<Ino>) {
     let now = Instant::now();
-    holder.policy.count_queued_change(now);
+    borrower.policy.count_queued_change(now);
     for ino in used {
-        holder.walk.mark_changed(ino, now);
-        holder.policy.bursts.add_used_inode(ino, now);
+        borrower.walk.mark_changed(ino, now);
+        borrower.policy.bursts.add_used_inode(ino, now);
     }
 }
 

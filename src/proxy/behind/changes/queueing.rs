@@ -2,12 +2,12 @@
 //!
 //! With [write-behind](super), the cluster *delegates* inodes to a client, which keeps copies of them in its *shadow*.
 //! A command runs on the shadow, which gives the reply. The command then goes into the queue, which a task, the
-//! *sender*, sends to the cluster later. Both steps happen under the lock of the [`Holder`], so the cluster executes
+//! *sender*, sends to the cluster later. Both steps happen under the lock of the [`Borrower`], so the cluster executes
 //! the commands in the same order as the shadow.
 
 use super::steps::CommandCall;
+use crate::behind::borrower::Borrower;
 use crate::behind::calls::WriteBehindClient;
-use crate::behind::holder::Holder;
 use crate::behind::queue::AlteredBytes;
 use crate::client::caller;
 use crate::client::changes::Touch;
@@ -19,13 +19,13 @@ impl WriteBehindClient {
     /// may get a new version. `None`: there is no delegation.
     pub(super) fn execute(
         &self,
-        holder: &mut Holder,
+        borrower: &mut Borrower,
         call: CommandCall,
         file: Option<Ino>,
     ) -> Option<Result<Reply, Refusal>> {
         let CommandCall { credentials, command, body, .. } = call;
-        let time = holder.next_time()?;
-        let delegation = holder.delegation.as_mut()?;
+        let time = borrower.next_time()?;
+        let delegation = borrower.delegation.as_mut()?;
         let used = delegation.shadow.uses(command);
         let (reply, change) = match delegation.shadow.execute(credentials, time, command) {
             Ok(executed) => executed,
@@ -54,8 +54,8 @@ impl WriteBehindClient {
         // The shadow has no contents of files, so reads go to a node. Record which bytes this change alters, because
         // reads of those bytes must wait until the cluster has the change.
         let altered = file.map(|file| AlteredBytes::new(file, command, &reply));
-        holder.queue.push_change(change, body.clone(), altered, touched);
-        if holder.queue.fills_request() {
+        borrower.queue.push_change(change, body.clone(), altered, touched);
+        if borrower.queue.fills_request() {
             // The sender either pauses, or waits for its requests in flight. Each wait has its own notification.
             self.wake_sender.notify_one();
             self.request_filled.notify_one();
@@ -66,15 +66,15 @@ impl WriteBehindClient {
     /// Queue the report that a file was closed, if the file is delegated to this client. `false`: the report was not
     /// queued.
     pub fn queue_close(&self, ino: Ino) -> bool {
-        let mut holder = self.holder.lock();
-        if !holder.queue.has_space() || holder.usable_for(ino).is_none() {
+        let mut borrower = self.borrower.lock();
+        if !borrower.queue.has_space() || borrower.usable_for(ino).is_none() {
             return false;
         }
         let close = Command::Closed { inodes: vec![ino] };
         let body = Bytes::new();
         let call = CommandCall { within: None, credentials: Credentials::default(), command: &close, body: &body };
         // The shadow does not refuse the close of one file, so any outcome means that the report is queued.
-        let outcome = self.execute(&mut holder, call, None);
+        let outcome = self.execute(&mut borrower, call, None);
         outcome.is_some()
     }
 }

@@ -21,19 +21,19 @@ impl WriteBehindClient {
         let last = flush.entries.last().map_or(0, |entry| entry.number);
         let received = Instant::now();
         // The *holder* has this client's queue, and what the client knows of its delegation.
-        let mut holder = self.holder.lock();
+        let mut borrower = self.borrower.lock();
 
         // The queue may have been given up meanwhile: by closing, or after the refusal of an earlier request. All its
         // entries then count as confirmed, and this answer no longer matters.
-        let was_given_up = holder.queue.confirmed >= last;
+        let was_given_up = borrower.queue.confirmed >= last;
         match result {
             _ if was_given_up => {}
             Ok(status) => {
                 // The queue marks the entries up to `last` as confirmed, and notes how long the request took. Then the
                 // holder begins, renews or ends its delegation, as the status says.
-                holder.queue.confirm(last, &payload, received - sent.at);
-                holder.confirm(session.id, &flush.entries, status, sent, received);
-                self.report_durable(&holder.queue);
+                borrower.queue.confirm(last, &payload, received - sent.at);
+                borrower.confirm(session.id, &flush.entries, status, sent, received);
+                self.report_durable(&borrower.queue);
             }
             Err(refusal) => {
                 // Treat the session as ended. Usually it has ended. If instead the cluster has refused an entry because
@@ -44,7 +44,7 @@ impl WriteBehindClient {
                     Refusal::SessionEnded => "the cluster has not heard from this mount in time",
                     _ => "the cluster has refused one of them, which is a defect of keelfs",
                 };
-                self.give_up(&mut holder, why);
+                self.give_up(&mut borrower, why);
             }
         }
         // Let the cache answer again for the inodes and names that these changes touch. It gave no such answers while
@@ -55,8 +55,8 @@ impl WriteBehindClient {
 
         // The sender usually pauses to gather changes. Skip that pause if the queue fills a request already, or if the
         // delegation is no longer usable, and must be returned to the cluster.
-        let must_return = || holder.delegation.as_ref().is_some_and(|delegation| !delegation.is_usable());
-        if holder.queue.fills_request() || must_return() {
+        let must_return = || borrower.delegation.as_ref().is_some_and(|delegation| !delegation.is_usable());
+        if borrower.queue.fills_request() || must_return() {
             self.wake_sender.notify_one();
         }
         self.progress.notify_waiters();

@@ -56,7 +56,7 @@ impl WriteBehindClient {
         let mut in_flight = VecDeque::from([first]);
         while !in_flight.is_empty() {
             while has_only_changes && in_flight.len() < IN_FLIGHT_MAX {
-                let Some(batch) = self.holder.lock().further_request(Instant::now()) else { break };
+                let Some(batch) = self.borrower.lock().further_request(Instant::now()) else { break };
                 let request = PendingFlush::new(session, batch);
                 tries.push_back(self.try_to_deliver(&request, FLUSH_TRY_TIME));
                 in_flight.push_back(request);
@@ -81,7 +81,7 @@ impl WriteBehindClient {
     /// This also ends streaming for the current delegation, because a lost request wastes the requests behind it. The
     /// cluster refuses those only when it applies them, and by then the nodes have written their data to the log.
     pub(super) async fn repeat(&self, request: &PendingFlush) -> FlushResult {
-        if let Some(delegation) = &mut self.holder.lock().delegation {
+        if let Some(delegation) = &mut self.borrower.lock().delegation {
             delegation.may_stream = false;
         }
         let mut time = FLUSH_TRY_TIME;

@@ -16,7 +16,7 @@
 //! would wait for B's command, which waits for A's return, which would wait for A's command.
 //!
 //! This file has the loop of the task. `request` builds a request, `delivery` sends it until it has a final answer, and
-//! `answers` applies that answer. The queue and the delegation are in the client's field `holder`.
+//! `answers` applies that answer. The queue and the delegation are in the client's field `borrower`.
 
 mod answers;
 mod delivery;
@@ -46,14 +46,14 @@ pub async fn run(behind: Weak<WriteBehindClient>) {
     let mut session = None;
     while let Some(behind) = behind.upgrade().filter(|behind| !behind.is_closed()) {
         // `is_idle` is evaluated again after the pause, during which a call may have brought work.
-        let is_idle = || behind.holder.lock().is_idle();
+        let is_idle = || behind.borrower.lock().is_idle();
         let pause = if is_idle() { IDLE_TIME } else { GATHER_TIME };
         let _ = timeout(pause, behind.wake_sender.notified()).await;
         if is_idle() {
             continue;
         }
 
-        if behind.holder.lock().delegation.is_none() {
+        if behind.borrower.lock().delegation.is_none() {
             session = behind.session_for_grant().await;
         }
         if let Some(session) = &session {
@@ -73,7 +73,7 @@ impl WriteBehindClient {
         let session = self.shared.current.session(Instant::now() + FLUSH_TRY_TIME).await.ok()?;
 
         // From now on, the client's reads name this session, so that they do not recall the client's own delegation.
-        self.shared.client.holder_session.store(session.id.0, SeqCst);
+        self.shared.client.borrower_session.store(session.id.0, SeqCst);
         Some(session)
     }
 
@@ -88,7 +88,7 @@ impl WriteBehindClient {
     async fn send_next(&self, session: &Session) {
         // This also queues a grant or the return, if one is due. A grant carries `lifetime`: how long the cluster is to
         // wait for this client if the client falls silent.
-        let batch = self.holder.lock().next_request(self.options.lifetime, Instant::now());
+        let batch = self.borrower.lock().next_request(self.options.lifetime, Instant::now());
         let first = PendingFlush::new(session, batch);
         if first.flush.entries.is_empty() {
             return self.poll_for_recall(session).await;
@@ -116,7 +116,7 @@ impl WriteBehindClient {
     /// An answer of a node would be dropped in step 3, because it depends on the inode and on its name. An answer of
     /// the shadow depends only on the inode, which suffices only while no other client can change the inode.
     fn invalidate_before_return(&self) {
-        let held = self.holder.lock().delegation.as_ref().map(|delegation| delegation.shadow.held());
+        let held = self.borrower.lock().delegation.as_ref().map(|delegation| delegation.shadow.held());
         let Some(cache) = self.shared.cache.get() else { return };
         match held {
             Some(inodes) => cache.invalidate_shadow_answers(inodes),
@@ -132,12 +132,12 @@ impl WriteBehindClient {
             () = self.wake_sender.notified() => {}
             status = self.ask_about_delegation(session) => {
                 let Ok(DelegationStatus { delegation, recalled: Some(cause), .. }) = status else { return };
-                let mut holder = self.holder.lock();
+                let mut borrower = self.borrower.lock();
                 // The node's state may be old, and describe an earlier delegation.
-                if holder.delegation_id() != delegation {
+                if borrower.delegation_id() != delegation {
                     return;
                 }
-                holder.recall(cause, Instant::now());
+                borrower.recall(cause, Instant::now());
             }
         }
         // A call is waiting, or the delegation was recalled. Either way there is work, so skip the sender's next pause.

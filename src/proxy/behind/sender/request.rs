@@ -4,7 +4,7 @@
 //! request or its response may get lost. So the sender keeps each request, and repeats it until the answer is *final*:
 //! the cluster has either confirmed the entries, or refused them for good.
 
-use crate::behind::holder::SendTime;
+use crate::behind::borrower::SendTime;
 use crate::behind::queue::{Batch, Payload};
 use crate::session::Session;
 use bytes::Bytes;

@@ -42,7 +42,7 @@ struct Node {
     replace_if: Option<LogIndex>,
     quota: Option<Quota>,
     /// Sessions that may have the inode open, once it has no name.
-    holders: BTreeSet<SessionId>,
+    keepers: BTreeSet<SessionId>,
 }
 
 #[derive(Clone, Debug)]
@@ -182,7 +182,7 @@ impl Naive {
             Command::MakeNameless { parent, mode, umask } => {
                 self.open_for_names(parent)?;
                 let (ino, maker) = (self.create_nameless(parent, FileKind::File, (mode, umask)), self.session);
-                self.node(ino)?.holders.insert(maker);
+                self.node(ino)?.keepers.insert(maker);
                 self.shown(ino)
             }
             Command::Link { ino, .. } if self.names(ino).is_empty() => match self.node(ino)?.kind {
@@ -195,7 +195,7 @@ impl Naive {
                 }
                 self.free_name(parent, &name)?;
                 self.check_link(ino, parent)?;
-                self.node(ino)?.holders.clear();
+                self.node(ino)?.keepers.clear();
                 self.note_link(ino, parent);
                 self.enter(parent, name, ino);
                 self.touch(ino);
@@ -436,7 +436,7 @@ impl Naive {
             ephemeral: None,
             replace_if: None,
             quota: None,
-            holders: BTreeSet::new(),
+            keepers: BTreeSet::new(),
         }
     }
 
@@ -486,7 +486,7 @@ impl Naive {
         self.keep(ino);
         let alive: BTreeSet<_> = self.sessions.keys().copied().collect();
         match self.nodes.get_mut(&ino) {
-            Some(node) if !alive.is_empty() => node.holders = alive,
+            Some(node) if !alive.is_empty() => node.keepers = alive,
             _ => drop(self.nodes.remove(&ino)),
         }
     }
@@ -499,7 +499,7 @@ impl Naive {
 
     fn let_go(&mut self, session: SessionId, ino: Ino) {
         let Some(node) = self.nodes.get_mut(&ino) else { return };
-        if node.holders.remove(&session) && node.holders.is_empty() {
+        if node.keepers.remove(&session) && node.keepers.is_empty() {
             self.nodes.remove(&ino);
         }
     }

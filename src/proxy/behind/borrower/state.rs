@@ -1,4 +1,4 @@
-//! The [`Holder`]: all that one client knows about its write-behind.
+//! The [`Borrower`]: all that one client knows about its write-behind.
 //!
 //! With write-behind, a change returns before the cluster has it. That is possible only for inodes that the cluster has
 //! *delegated* to the client, by a log entry called the *grant*. The client changes its own copies of these inodes, the
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of write-behind in one client. It outlasts each single delegation.
 #[derive(Default)]
-pub struct Holder {
+pub struct Borrower {
     pub delegation: Option<Delegation>,
     pub queue: Queue,
     /// Decides when to ask for a grant, and which inodes to avoid because other clients use them.
@@ -44,7 +44,7 @@ pub struct Holder {
     pub synchronous: BTreeMap<Reason, u64>,
 }
 
-impl Holder {
+impl Borrower {
     /// Whether the sender has nothing to do.
     pub fn is_idle(&self) -> bool {
         let has_work = self.delegation.is_some() || self.next_grant.is_some() || self.queue.has_unsent();

@@ -9,10 +9,10 @@
 //! than programs have seen, except for times that are *far ahead*: further in the future than clock skew can explain.
 
 use super::delegation::Delegation;
-use super::state::Holder;
+use super::state::Borrower;
 use keelfs_fs::{Attributes, Timestamp};
 
-impl Holder {
+impl Borrower {
     /// Record that a program has seen these attributes, so that later changes get later times.
     pub(crate) fn advance_seen_time(&mut self, inode: &Attributes) {
         if inode.ctime <= self.latest_seen_time {

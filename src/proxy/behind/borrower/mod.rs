@@ -12,10 +12,10 @@
 //! A task, the *sender*, sends grants, changes and the return through the same queue. The cluster *confirms* each
 //! request with a *status* (`DelegationStatus`), which describes the delegation after the request. For example:
 //!
-//! 1. A command needs the inode 5. Its caller adds 5 to [`Holder::next_grant`], and waits.
-//! 2. The sender calls [`Holder::next_request`], which queues a grant for 5, and for inodes that will probably be
+//! 1. A command needs the inode 5. Its caller adds 5 to [`Borrower::next_grant`], and waits.
+//! 2. The sender calls [`Borrower::next_request`], which queues a grant for 5, and for inodes that will probably be
 //!    needed.
-//! 3. [`Holder::confirm`] gets the status. That begins the delegation, and copies the granted inodes into its
+//! 3. [`Borrower::confirm`] gets the status. That begins the delegation, and copies the granted inodes into its
 //!    shadow. The waiting command now runs on the shadow. Later grants add inodes to the same delegation.
 //! 4. The delegation is recalled, or the client becomes idle. `next_request` queues the return.
 //! 5. The status of the return names no delegation, so `confirm` drops the shadow.
@@ -27,7 +27,7 @@
 //! * The shadow is used only for `SHADOW_VALID_TIME` after the last confirmed request was first sent. The cluster waits
 //!   longer than that for a silent holder, so no other client can have changed the inodes meanwhile.
 //!
-//! `state` defines the [`Holder`], and `delegation` the delegation. `requests` chooses what is sent next, and
+//! `state` defines the [`Borrower`], and `delegation` the delegation. `requests` chooses what is sent next, and
 //! `responses` applies each status. `times` chooses the file times of queued changes.
 
 mod delegation;
@@ -37,4 +37,4 @@ mod state;
 mod times;
 
 pub use responses::SendTime;
-pub use state::Holder;
+pub use state::Borrower;

@@ -19,21 +19,21 @@ const HEARING_TIME: Duration = Duration::from_millis(100);
 /// One run, or start, of a node. A restarted node is a new holder, because it has forgotten which answers its clients
 /// cache. The lease of its previous run may last for a while beside the new one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HolderId {
+pub struct LeaseholderId {
     pub node: NodeId,
     pub run: u64,
 }
 
 /// The leases that this node has given to other nodes.
 #[derive(Default)]
-pub struct Holders {
-    holders: BTreeMap<HolderId, Holder>,
+pub struct Leaseholders {
+    leaseholders: BTreeMap<LeaseholderId, Leaseholder>,
     /// The nodes whose lease has ended while they were late, each with the entry that it must hear before it gets a new
     /// lease. Otherwise a node that cannot keep up would delay changes for one lease after another.
     behind: BTreeMap<NodeId, u64>,
 }
 
-struct Holder {
+struct Leaseholder {
     /// The last entry that the holder has heard.
     heard: u64,
     until: Instant,
@@ -41,13 +41,13 @@ struct Holder {
     late_since: Option<Instant>,
 }
 
-impl Holders {
+impl Leaseholders {
     /// Give a node a lease until `until`, or extend its lease. A node that cannot keep up gets neither. Returns the end
     /// of the node's lease, which is `now` if it has none.
     ///
     /// `heard` is the last entry that the node has heard, and `log_end` is the last entry of the leader's log. A new
     /// holder answers nothing before it has applied `log_end`, so it needs to hear only later entries.
-    pub fn renew(&mut self, id: HolderId, heard: u64, log_end: u64, until: Instant, now: Instant) -> Instant {
+    pub fn renew(&mut self, id: LeaseholderId, heard: u64, log_end: u64, until: Instant, now: Instant) -> Instant {
         self.remove_ended(log_end, now);
 
         // A node in `behind` is refused until it has heard the entry that is noted there. Each refusal notes the
@@ -57,51 +57,52 @@ impl Holders {
         // and so is ignored.
         let must_hear = self.behind.remove(&id.node);
         let is_still_behind = must_hear.is_some_and(|must_hear| heard < must_hear);
-        let has_lease = self.holders.contains_key(&id);
+        let has_lease = self.leaseholders.contains_key(&id);
         if is_still_behind && !has_lease {
             self.behind.insert(id.node, log_end);
             return now;
         }
 
-        let holder = self.holders.entry(id).or_insert(Holder { heard: log_end, until, late_since: None });
-        holder.heard = holder.heard.max(heard);
-        let is_late_for_too_long = holder.late_since.is_some_and(|since| now >= since + HEARING_TIME);
+        let leaseholder =
+            self.leaseholders.entry(id).or_insert(Leaseholder { heard: log_end, until, late_since: None });
+        leaseholder.heard = leaseholder.heard.max(heard);
+        let is_late_for_too_long = leaseholder.late_since.is_some_and(|since| now >= since + HEARING_TIME);
         if !is_late_for_too_long {
-            holder.until = holder.until.max(until);
+            leaseholder.until = leaseholder.until.max(until);
         }
-        holder.until
+        leaseholder.until
     }
 
     /// Remove the leases that have ended. A holder that was late must hear the entry `log_end` to get a new one.
     fn remove_ended(&mut self, log_end: u64, now: Instant) {
-        for (id, holder) in self.holders.extract_if(.., |_, holder| holder.until <= now) {
-            if holder.late_since.is_some() {
+        for (id, leaseholder) in self.leaseholders.extract_if(.., |_, leaseholder| leaseholder.until <= now) {
+            if leaseholder.late_since.is_some() {
                 self.behind.insert(id.node, log_end);
             }
         }
     }
 
     /// Record that the holder has heard the entries up to `heard`. Its lease stays as it is.
-    pub(crate) fn record_heard(&mut self, id: HolderId, heard: u64) {
-        if let Some(holder) = self.holders.get_mut(&id) {
-            holder.heard = holder.heard.max(heard);
+    pub(crate) fn record_heard(&mut self, id: LeaseholderId, heard: u64) {
+        if let Some(leaseholder) = self.leaseholders.get_mut(&id) {
+            leaseholder.heard = leaseholder.heard.max(heard);
         }
     }
 
-    pub fn remove(&mut self, id: HolderId) {
-        self.holders.remove(&id);
+    pub fn remove(&mut self, id: LeaseholderId) {
+        self.leaseholders.remove(&id);
     }
 
     /// The last entry up to `committed` that all holders have heard. As a side effect, the holders that have not heard
     /// `committed` are marked as late, and the others as not late.
     pub(crate) fn heard_by_all(&mut self, committed: u64, now: Instant) -> u64 {
         let mut heard = committed;
-        for holder in self.holders.values_mut().filter(|holder| holder.until > now) {
-            heard = heard.min(holder.heard);
-            if holder.heard < committed {
-                holder.late_since.get_or_insert(now);
+        for leaseholder in self.leaseholders.values_mut().filter(|leaseholder| leaseholder.until > now) {
+            heard = heard.min(leaseholder.heard);
+            if leaseholder.heard < committed {
+                leaseholder.late_since.get_or_insert(now);
             } else {
-                holder.late_since = None;
+                leaseholder.late_since = None;
             }
         }
         heard
@@ -109,12 +110,12 @@ impl Holders {
 
     /// The nodes that have a lease now.
     pub fn nodes(&self, now: Instant) -> impl Iterator<Item = NodeId> + '_ {
-        self.holders.iter().filter(move |(_, holder)| holder.until > now).map(|(id, _)| id.node)
+        self.leaseholders.iter().filter(move |(_, leaseholder)| leaseholder.until > now).map(|(id, _)| id.node)
     }
 
     /// The ends of the leases that have not ended yet.
     pub fn ends(&self, now: Instant) -> impl Iterator<Item = Instant> + '_ {
-        self.holders.values().map(|holder| holder.until).filter(move |until| *until > now)
+        self.leaseholders.values().map(|leaseholder| leaseholder.until).filter(move |until| *until > now)
     }
 }
 
@@ -124,13 +125,13 @@ mod tests {
 
     #[test]
     fn a_node_that_was_late_gets_no_lease_until_it_has_caught_up() {
-        let (mut holders, start) = (Holders::default(), Instant::now());
+        let (mut leaseholders, start) = (Leaseholders::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        let id = HolderId { node: 2, run: 0 };
-        holders.renew(id, 5, 5, at(1), at(0));
-        assert_eq!(holders.heard_by_all(6, at(0)), 5);
-        assert_eq!(holders.renew(id, 5, 7, at(2), at(1)), at(1));
-        assert_eq!(holders.heard_by_all(8, at(1)), 8);
-        assert_eq!(holders.renew(id, 7, 8, at(2), at(1)), at(2));
+        let id = LeaseholderId { node: 2, run: 0 };
+        leaseholders.renew(id, 5, 5, at(1), at(0));
+        assert_eq!(leaseholders.heard_by_all(6, at(0)), 5);
+        assert_eq!(leaseholders.renew(id, 5, 7, at(2), at(1)), at(1));
+        assert_eq!(leaseholders.heard_by_all(8, at(1)), 8);
+        assert_eq!(leaseholders.renew(id, 7, 8, at(2), at(1)), at(2));
     }
 }

@@ -11,13 +11,13 @@
 //! in flight. The task that sends the queue calls these methods; the [parent](super) has an example.
 
 use super::delegation::Phase;
-use super::state::Holder;
+use super::state::Borrower;
 use crate::behind::queue::Batch;
 use keelfs_base::limits::GRANT_INODES_MAX;
 use keelfs_fs::{FORMAT, Grant, Ino, QueuedStep};
 use std::time::{Duration, Instant};
 
-impl Holder {
+impl Borrower {
     /// The entries of the next request, when no request is in flight. This first queues the return or a grant, if one
     /// is due. `lifetime` is how long the cluster is to wait for this client if it falls silent.
     pub fn next_request(&mut self, lifetime: Duration, now: Instant) -> Batch {

@@ -4,7 +4,7 @@
 //! Several machines may shut down at once, and each must know whether the others still need its node for the majority.
 //! So a machine announces each phase of its shutdown by opening a session. For example, while a session with the label
 //! `keel2, process 7, shutdown of node 2` exists, the other machines do not count on node 2. A label has the form
-//! `HOST, process PID, PURPOSE`, and its *purpose* says which [`Notice`] it is.
+//! `HOST, process PID, PURPOSE`, and its *purpose* says which [`Intent`] it is.
 //!
 //! A notice is an ordinary session, so all releases can store it, and the notice of a machine that fails expires.
 
@@ -17,7 +17,7 @@ const OF_TURN: &str = "turn of node ";
 const OF_WAITING: &str = "wait for the turn of node ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum Intent {
     /// The first phase of a shutdown: the machine's services and mounts are stopping, and still need the cluster. The
     /// value is the machine's node, if it has one.
     Mounts(Option<NodeId>),
@@ -30,15 +30,15 @@ pub enum Notice {
     Waiting(NodeId),
 }
 
-impl Notice {
+impl Intent {
     /// Others see the notice while a session with this purpose is open.
     pub fn purpose(self) -> String {
         match self {
-            Notice::Mounts(None) => OF_MOUNTS.into(),
-            Notice::Mounts(Some(node)) => format!("{OF_MOUNTS}, node {node}"),
-            Notice::Node(node) => format!("{OF_NODE}{node}"),
-            Notice::Turn(node) => format!("{OF_TURN}{node}"),
-            Notice::Waiting(node) => format!("{OF_WAITING}{node}"),
+            Intent::Mounts(None) => OF_MOUNTS.into(),
+            Intent::Mounts(Some(node)) => format!("{OF_MOUNTS}, node {node}"),
+            Intent::Node(node) => format!("{OF_NODE}{node}"),
+            Intent::Turn(node) => format!("{OF_TURN}{node}"),
+            Intent::Waiting(node) => format!("{OF_WAITING}{node}"),
         }
     }
 
@@ -47,18 +47,18 @@ impl Notice {
     /// If a client has a scoped certificate, the cluster appends the field `key SERIAL` to the client's label. Such a
     /// label gives at most `Mounts(None)`, so a scoped client can neither make a node count as stopping, nor take the
     /// turn.
-    pub fn parse(label: &str) -> Option<Notice> {
+    pub fn parse(label: &str) -> Option<Intent> {
         let fields: Vec<&str> = label.split(", ").collect();
         let id_after = |prefix, field: &str| field.strip_prefix(prefix)?.parse().ok();
         match fields[..] {
             // `shutdown of mounts` with one more field. `node ID` names the node, and `key SERIAL` names none.
-            [_host, _process, OF_MOUNTS, last] => Some(Notice::Mounts(id_after("node ", last))),
+            [_host, _process, OF_MOUNTS, last] => Some(Intent::Mounts(id_after("node ", last))),
             // `shutdown of mounts` alone, or with the two fields `node ID, key SERIAL` of a scoped client.
-            [_host, _process, OF_MOUNTS, ..] => Some(Notice::Mounts(None)),
+            [_host, _process, OF_MOUNTS, ..] => Some(Intent::Mounts(None)),
             [_host, _process, purpose] => id_after(OF_NODE, purpose)
-                .map(Notice::Node)
-                .or(id_after(OF_TURN, purpose).map(Notice::Turn))
-                .or(id_after(OF_WAITING, purpose).map(Notice::Waiting)),
+                .map(Intent::Node)
+                .or(id_after(OF_TURN, purpose).map(Intent::Turn))
+                .or(id_after(OF_WAITING, purpose).map(Intent::Waiting)),
             _ => None,
         }
     }
@@ -66,9 +66,9 @@ impl Notice {
     /// The node whose machine shuts down.
     pub fn node(self) -> Option<NodeId> {
         match self {
-            Notice::Mounts(node) => node,
-            Notice::Node(node) => Some(node),
-            Notice::Turn(_) | Notice::Waiting(_) => None,
+            Intent::Mounts(node) => node,
+            Intent::Node(node) => Some(node),
+            Intent::Turn(_) | Intent::Waiting(_) => None,
         }
     }
 }
@@ -78,16 +78,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_whole_purpose_of_a_session_makes_it_a_notice() {
-        let notice = |purpose: &str| Notice::parse(&format!("keel1, process 7, {purpose}"));
-        assert_eq!(notice("shutdown of node 12"), Some(Notice::Node(12)));
-        assert_eq!(notice("shutdown of mounts"), Some(Notice::Mounts(None)));
-        assert_eq!(notice(&Notice::Mounts(Some(3)).purpose()), Some(Notice::Mounts(Some(3))));
-        assert_eq!(notice("shutdown of mounts, node 3, key 00000000000000ff"), Some(Notice::Mounts(None)));
-        assert_eq!(notice("shutdown of node 12, key 00000000000000ff"), None);
-        assert_eq!(notice("turn of node 12"), Some(Notice::Turn(12)));
-        assert_eq!(notice("turn of node 12, key 00000000000000ff"), None);
-        assert_eq!(notice("wait for the turn of node 12"), Some(Notice::Waiting(12)));
-        assert_eq!(notice("mount /srv/shutdown of mounts"), None);
+    fn only_the_whole_purpose_of_a_session_makes_it_a_intent() {
+        let intent = |purpose: &str| Intent::parse(&format!("keel1, process 7, {purpose}"));
+        assert_eq!(intent("shutdown of node 12"), Some(Intent::Node(12)));
+        assert_eq!(intent("shutdown of mounts"), Some(Intent::Mounts(None)));
+        assert_eq!(intent(&Intent::Mounts(Some(3)).purpose()), Some(Intent::Mounts(Some(3))));
+        assert_eq!(intent("shutdown of mounts, node 3, key 00000000000000ff"), Some(Intent::Mounts(None)));
+        assert_eq!(intent("shutdown of node 12, key 00000000000000ff"), None);
+        assert_eq!(intent("turn of node 12"), Some(Intent::Turn(12)));
+        assert_eq!(intent("turn of node 12, key 00000000000000ff"), None);
+        assert_eq!(intent("wait for the turn of node 12"), Some(Intent::Waiting(12)));
+        assert_eq!(intent("mount /srv/shutdown of mounts"), None);
     }
 }

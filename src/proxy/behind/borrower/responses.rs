@@ -12,7 +12,7 @@
 //! [parent](super) has an example.
 
 use super::delegation::{Delegation, Phase};
-use super::state::Holder;
+use super::state::Borrower;
 use crate::behind::clock::LeaderClock;
 use crate::behind::policy::Conflict;
 use crate::client::changes::Touch;
@@ -32,7 +32,7 @@ pub struct SendTime {
     pub since_boot: Duration,
 }
 
-impl Holder {
+impl Borrower {
     /// Update the delegation from the status with which the cluster has confirmed these entries.
     pub fn confirm(
         &mut self,
