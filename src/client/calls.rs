@@ -1,11 +1,7 @@
 //! The type [`Client`], and its calls by inode.
 //!
 //! Commands and most queries name inodes, and not paths. So each operation by path consists of a few of these calls.
-//! For example, removing `/a/b` is [`Client::locate`], which finds the inode of `/a`, and then [`Client::run`] with the
-//! command `Unlink`.
-//!
-//! Each call goes to the *proxy*, which stands for the cluster in this process, and has the client's session. The proxy
-//! retries the call until its deadline.
+//! The proxy retries each call until its deadline.
 
 use super::error::Result;
 use super::path::TreePath;
@@ -21,7 +17,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::task::TaskTracker;
 
-/// How many entries of a directory are requested at a time.
 const PAGE_ENTRIES: u32 = 1000;
 /// How many directories a walk lists at the same time. So many full pages still pass a slow link within the timeout.
 pub(crate) const DIRECTORIES_AT_ONCE: usize = 16;
@@ -37,7 +32,7 @@ pub(crate) const DIRECTORIES_AT_ONCE: usize = 16;
 pub struct Client {
     #[doc(hidden)]
     pub proxy: Proxy,
-    /// If set, queries go to this view, the state at one log index, instead of the current state.
+    /// If set, queries go to this view instead of the current state.
     view: Option<Arc<View>>,
     /// The directory where paths begin: the root of the tree, or the root of a snapshot. A client whose root is in a
     /// snapshot must only be used for reading.
@@ -49,7 +44,6 @@ pub struct Client {
     credentials: Credentials,
     /// Applies to new files and directories whose mode the caller does not choose.
     pub(super) umask: u32,
-    /// Makes this client's conditional writes to one file wait for each other.
     pub(super) queues: Arc<WriteQueues>,
     /// The tasks that give back locks and views in the background. [`Client::close`] waits for them.
     releases: TaskTracker,
@@ -58,7 +52,7 @@ pub struct Client {
 /// A position in the listing of a directory.
 pub struct Pages {
     directory: Ino,
-    /// The *cookie* of the last entry that was read: the number that marks its position. 0 is before the first entry.
+    /// The cookie of the last entry that was read. 0 is before the first entry.
     after: u64,
 }
 
@@ -68,7 +62,6 @@ impl Pages {
     }
 }
 
-/// The user and the group of this process, to whom new files belong.
 pub fn own_credentials() -> Credentials {
     Credentials { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() }
 }
@@ -82,7 +75,7 @@ impl Client {
         tokio::join!(self.proxy.close(), self.releases.wait());
     }
 
-    /// A client that uses this proxy. It is public for the simulation, which makes its own connections.
+    /// This is public for the simulation, which makes its own connections.
     #[doc(hidden)]
     pub fn new(proxy: Proxy, timeout: Duration) -> Client {
         Client {
@@ -97,29 +90,28 @@ impl Client {
         }
     }
 
-    /// A client that shares the connections, but not the session. Closing either client's session leaves the other's
-    /// open.
+    /// A client that shares the connections, but not the session.
     pub(super) fn sibling(&self) -> Client {
         Client { proxy: self.proxy.sibling(), ..self.clone() }
     }
 
-    /// Run a task in the background that gives back a lock or a view. Destructors call this, perhaps outside a tokio
-    /// runtime. The task then does not run, and the cluster ends the lock or the view by itself after a while.
+    /// Give back a lock or a view in the background. Destructors call this, perhaps outside a tokio runtime. The task
+    /// then does not run, and the cluster ends the lock or the view by itself after a while.
     pub(super) fn release(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             self.releases.spawn_on(task, &runtime);
         }
     }
 
-    /// A [`Sender`] for the current session, with this client's credentials and timeout. A command that is sent through
-    /// the `Sender` is executed in that session or not at all, whereas [`Client::submit`] may move on to a new session.
+    /// A command that is sent through the [`Sender`] is executed in the current session or not at all, whereas
+    /// [`Client::submit`] may move on to a new session.
     pub(super) async fn sender(&self) -> Result<Sender, Failure> {
         let session = Box::pin(self.proxy.session(self.deadline())).await?;
         Ok(Sender { session, credentials: self.credentials, timeout: self.timeout })
     }
 
-    /// A client that answers queries from this view. To get the contents that files have in the view, read them with
-    /// [`Client::bytes`]: [`Client::read`] and [`Client::open`] always read the current contents.
+    /// A client that answers queries from this view. Read its files with [`Client::bytes`]: [`Client::read`] and
+    /// [`Client::open`] always read the current contents.
     #[doc(hidden)]
     pub fn as_of(&self, view: Arc<View>) -> Client {
         Client { view: Some(view), ..self.clone() }
@@ -130,27 +122,23 @@ impl Client {
         Client { credentials: Credentials { uid: 0, gid: 0 }, ..self.clone() }
     }
 
-    /// The deadline for a call that begins now.
     #[doc(hidden)]
     pub fn deadline(&self) -> Instant {
         Instant::now() + self.timeout
     }
 
-    /// Send a query, and return the value in its answer. An `Ask<T>` is a query whose answer contains a `T`.
     #[doc(hidden)]
     pub async fn ask<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
         typed(self.query(ask.query).await?)
     }
 
-    /// As [`Client::ask`], but the node that this client is connected to answers from the state that it has, without
-    /// asking the leader. The answer may be outdated. This ignores the client's view.
+    /// As [`Client::ask`], but the node answers without asking the leader, so the answer may be outdated. This ignores
+    /// the client's view.
     #[doc(hidden)]
     pub async fn peek<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
         typed(Box::pin(self.proxy.peek(ask.query, self.deadline())).await?)
     }
 
-    /// Send a query to the view if this client has one, and otherwise to the current state.
-    ///
     /// Here and in the other calls, the proxy's future is boxed: it is large, and the future of an operation by path
     /// would contain it several times.
     async fn query(&self, query: Query) -> Result<Answer, Failure> {
@@ -160,37 +148,31 @@ impl Client {
         }
     }
 
-    /// Execute a command without a body, whose reply does not matter.
     #[doc(hidden)]
     pub async fn run(&self, command: Command) -> Result<(), Failure> {
         self.submit(command, Bytes::new()).await.map(drop)
     }
 
-    /// Execute a command, and return what its reply contains.
     #[doc(hidden)]
     pub async fn execute<T: Within<Reply>>(&self, command: Command, body: Bytes) -> Result<T, Failure> {
         typed(self.submit(command, body).await?)
     }
 
-    /// Execute a command, and return its reply.
     #[doc(hidden)]
     pub async fn submit(&self, command: Command, body: Bytes) -> Result<Reply, Failure> {
         match Box::pin(self.proxy.submit(self.credentials, command, body, self.deadline())).await {
-            // `Damaged` has two causes: stored data was unreadable, or a node's response was. A command reads no stored
-            // data, so the response was unreadable, and it is unknown whether the command was executed.
+            // A command reads no stored data. So the response was unreadable, and the outcome is unknown.
             Err(Failure::Damaged(_)) => Err(Failure::Unknown),
             reply => reply,
         }
     }
 
-    /// The inode at a path.
     #[doc(hidden)]
     pub async fn resolve(&self, path: &TreePath) -> Result<Attributes, Failure> {
         if self.root == Ino::ROOT {
             return self.ask(ask::resolve(path.as_bytes())).await;
         }
-        // This client's paths begin in a snapshot, whereas the query `resolve` always begins at `Ino::ROOT`. So look up
-        // one name after the other. A snapshot does not change between these steps.
+        // The query `resolve` always begins at `Ino::ROOT`. A snapshot does not change between these lookups.
         let mut found = self.ask(ask::attributes(self.root)).await?;
         for part in path.as_bytes().split(|byte| *byte == b'/').filter(|part| !part.is_empty()) {
             let name = Name::new(part).or(Err(Refusal::Invalid))?;
@@ -208,7 +190,6 @@ impl Client {
         }
     }
 
-    /// As [`Client::resolve`], but a path that does not exist gives `None`.
     #[doc(hidden)]
     pub async fn find(&self, path: &TreePath) -> Result<Option<Attributes>, Failure> {
         match self.resolve(path).await {
@@ -217,8 +198,8 @@ impl Client {
         }
     }
 
-    /// Make a call on the inode at a path. If that inode is deleted before the call, look up the path again, and repeat
-    /// the call with the inode that has replaced it.
+    /// Make a call on the inode at a path. If that inode is deleted first, repeat the call with the inode that has
+    /// replaced it.
     #[doc(hidden)]
     pub async fn on_file<T, F>(&self, path: &TreePath, call: impl Fn(Attributes) -> F) -> Result<T, Failure>
     where
@@ -234,8 +215,8 @@ impl Client {
         }
     }
 
-    /// The directory and the name of a path that is to be created or removed. A snapshot cannot be changed, so this is
-    /// not for a client whose [`root`](Client::root) is in a snapshot.
+    /// The directory and the name of a path that is to be created or removed. Not for a client whose
+    /// [`root`](Client::root) is in a snapshot.
     pub(crate) async fn locate(&self, path: &TreePath) -> Result<Location> {
         let (parent, name) = path.parent_and_name()?;
         if parent.is_root() {
@@ -247,7 +228,6 @@ impl Client {
         }
     }
 
-    /// The value of an extended attribute, stored or computed. `None`: the inode lacks the attribute.
     #[doc(hidden)]
     pub async fn xattr(&self, ino: Ino, name: Bytes) -> Result<Option<Bytes>, Failure> {
         match self.ask(ask::xattr(ino, name)).await {
@@ -256,7 +236,6 @@ impl Client {
         }
     }
 
-    /// The next entries of a listing. `None`: there are no more.
     #[doc(hidden)]
     pub async fn next_page(&self, pages: &mut Pages) -> Result<Option<Vec<DirectoryEntry>>, Failure> {
         let entries = self.ask(ask::read_directory(pages.directory, pages.after, PAGE_ENTRIES)).await?.entries;

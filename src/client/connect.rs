@@ -1,7 +1,4 @@
-//! Connecting: how a client finds its nodes, its certificate and its cluster.
-//!
-//! The user names some nodes, for example with `KEELFS_NODES=keel1,keel2`. The client looks up their addresses,
-//! [asks them](super::probe) which cluster they belong to, and then learns the other members of that cluster.
+//! How a client finds its nodes, its certificate and its cluster.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -44,7 +41,6 @@ impl Client {
         ConnectOptions::new().nodes(nodes).connect().await
     }
 
-    /// A client with a session that is named after this process and its purpose.
     #[doc(hidden)]
     pub fn with_session(nodes: &keelfs_proxy::ClusterClient, purpose: &str, timeout: Duration) -> Client {
         let mut client = Client::new(nodes.proxy(&session_label(std::process::id(), purpose)), timeout);
@@ -96,7 +92,7 @@ impl ConnectOptions {
         let keys = load_keys(self.keys.as_deref())?;
         let nodes = look_up_until(names, deadline).await?;
 
-        // The id of the cluster is not known yet. With the nil id, a client accepts nodes of any cluster.
+        // With the nil id, a client accepts nodes of any cluster.
         let any_cluster = keelfs_proxy::ClusterClient::with_keys(nodes.clone(), Uuid::nil(), keys)?;
         let one_cluster = match choose_cluster(&any_cluster, &nodes, deadline).await? {
             Some(chosen) => {
@@ -105,8 +101,7 @@ impl ConnectOptions {
                 }
                 chosen.client
             }
-            // `choose_cluster` waits only briefly for each answer. It has got none, but a node may be running and slow.
-            // Wait until the deadline for the first answer, and use that node's cluster.
+            // No node has answered the brief probe, but one may be running and slow.
             None => {
                 let cluster = any_cluster.status(deadline).await.map_err(|_| no_response(&nodes))?.cluster;
                 any_cluster.narrowed_to(nodes, cluster)?
@@ -119,24 +114,21 @@ impl ConnectOptions {
     }
 }
 
-/// The name of this program, cut to 40 characters, for `keelfs sessions`.
 fn program() -> String {
     let path = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
     path.file_name().unwrap_or_default().to_string_lossy().chars().take(40).collect()
 }
 
-/// The nodes in `KEELFS_NODES`, if that is set.
 pub fn nodes_of_environment() -> Result<Option<NodeList>> {
     let text = std::env::var_os(NODES_VARIABLE).filter(|text| !text.is_empty());
     text.map(|text| parse(&text.to_string_lossy(), NODES_VARIABLE)).transpose()
 }
 
-/// Parse a list of nodes. `source` says in an error where the list comes from.
+/// `source` says in an error where the list comes from.
 fn parse(nodes: &str, source: &str) -> Result<NodeList> {
     nodes.parse().map_err(|why| Error::new(ErrorKind::InvalidInput, why).during("use", &source))
 }
 
-/// As [`look_up`], on another thread, and with a deadline.
 async fn look_up_until(nodes: NodeList, deadline: Instant) -> Result<Vec<SocketAddr>> {
     let task = tokio::task::spawn_blocking(move || look_up(&nodes));
     match timeout_at(deadline.into(), task).await {
@@ -146,14 +138,13 @@ async fn look_up_until(nodes: NodeList, deadline: Instant) -> Result<Vec<SocketA
     }
 }
 
-/// The addresses of these nodes. This blocks. A host name that is unknown now may be known later, so a failure is
-/// `Unavailable` and not `InvalidInput`.
+/// This blocks. A host name that is unknown now may be known later, so a failure is `Unavailable` and not
+/// `InvalidInput`.
 pub fn look_up(nodes: &NodeList) -> Result<Vec<SocketAddr>> {
     nodes.resolve_blocking().map_err(|why| Error::new(ErrorKind::Unavailable, why.to_string()))
 }
 
-/// The certificate directory that the caller has named, or else the one in `KEELFS_TLS`. The path is made absolute,
-/// because the certificate may be loaded again after the working directory has changed.
+/// The path is made absolute, because the certificate may be loaded again after the working directory has changed.
 pub fn keys_directory(named: Option<&Path>) -> Result<Option<PathBuf>> {
     let variable = || std::env::var_os(KEYS_VARIABLE).filter(|text| !text.is_empty()).map(PathBuf::from);
     let Some(dir) = named.map(Path::to_owned).or_else(variable) else { return Ok(None) };
@@ -161,7 +152,6 @@ pub fn keys_directory(named: Option<&Path>) -> Result<Option<PathBuf>> {
     absolute.map(Some).map_err(|error| error.during("use the certificate in", &dir.display()))
 }
 
-/// The certificate in the [certificate directory](keys_directory), if there is such a directory.
 pub fn load_keys(named: Option<&Path>) -> Result<Option<Keys>> {
     let keys = keys_directory(named)?.map(|dir| Keys::load(&dir)).transpose();
     keys.map_err(|why| Error::denied(&why, why.date_error()))

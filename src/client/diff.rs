@@ -1,8 +1,8 @@
 //! What has changed since a snapshot.
 //!
 //! A node finds the inodes that differ between an old and a new tree, and lists their names in both trees. This file
-//! joins an old and a new name into a pair if they mean the same file. For example, the old name `/a` and the new name
-//! `/b` of one inode are a rename. A name that finds no partner was removed or created.
+//! joins an old and a new name into a pair if they mean the same file. A name that finds no partner was removed or
+//! created.
 
 use super::calls::Client;
 use super::error::Result;
@@ -74,12 +74,8 @@ impl Snapshot {
 }
 
 impl Client {
-    /// Compare what is at and below `old` with what is at and below `new`. Returns the names, in both trees, of all
-    /// inodes that differ.
-    ///
-    /// The names arrive in pages, and the live tree can change between two pages. So `diff` compares with the live tree
-    /// through a *view*, the state at one log index, which the node keeps for this client. [`view_error`] lets `diff`
-    /// begin again if the node loses that view.
+    /// The names, in both trees, of all inodes that differ at and below `old` and `new`. The names arrive in pages, so
+    /// `diff` compares with the live tree through a view.
     #[doc(hidden)]
     pub async fn differing(&self, old: Ino, new: Ino) -> Result<Vec<DifferingName>> {
         // The start of a page is given by an inode, and by how many names of that inode earlier pages have listed.
@@ -95,25 +91,21 @@ impl Client {
     }
 }
 
-/// A name in the old tree, and the name in the new tree that means the same file.
 struct Pair {
     old: DifferingName,
     new: DifferingName,
 }
 
-/// Turn the names of both trees into differences, sorted by path.
 fn to_differences(mut names: Vec<DifferingName>) -> Vec<Difference> {
-    // Five passes each take pairs out of `names`. A name joins at most one pair, so the order of the passes matters:
-    // they go from the closest match to the loosest.
+    // A name joins at most one pair, so the passes go from the closest match to the loosest.
 
-    // The inode has the same name in the same directory. Its path may differ, if a directory above it has moved.
+    // The path may differ, if a directory above the inode has moved.
     let same_entry = take_pairs(&mut names, |name| (name.ino, name.parent, last_name(&name.path)));
-    // The inode has the same path, but the directory at that path is another inode.
+    // The directory at that path is another inode.
     let same_path = take_pairs(&mut names, |name| (name.ino, name.path.clone()));
-    // The inode has another name. Only these pairs are renames.
     let moved = take_pairs(&mut names, |name| name.ino);
     // Editors and restores put a new inode in place of the old one. If both are of one kind, they count as the same
-    // file: under the same name in the same directory, or else at the same path.
+    // file.
     let replaced_in_entry = take_pairs(&mut names, |name| (name.parent, last_name(&name.path), name.kind));
     let replaced_at_path = take_pairs(&mut names, |name| (name.path.clone(), name.kind));
 
@@ -123,8 +115,7 @@ fn to_differences(mut names: Vec<DifferingName>) -> Vec<Difference> {
     for Pair { old, new } in
         [&same_entry, &same_path, &moved, &replaced_in_entry, &replaced_at_path].into_iter().flatten()
     {
-        // The fingerprint is a hash of a file's content and attributes, without its inode number. So a file that a
-        // restore has replaced with an equal copy does not count as modified.
+        // A file that a restore has replaced with an equal copy has the same fingerprint.
         if old.fingerprint != new.fingerprint {
             all.push(difference(new, DifferenceKind::Modified));
         }
@@ -140,7 +131,6 @@ fn to_differences(mut names: Vec<DifferingName>) -> Vec<Difference> {
     all
 }
 
-/// The end of a path, from its last slash on.
 fn last_name(path: &Bytes) -> Bytes {
     let slash = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
     path.slice(slash..)
@@ -153,7 +143,6 @@ fn take_pairs<K: Ord>(names: &mut Vec<DifferingName>, key: impl Fn(&DifferingNam
         old_names.entry(key(&old)).or_default().push(old);
     }
 
-    // Only new names are left in `names`. Afterwards it has the new and the old names that have found no partner.
     let mut pairs = Vec::new();
     for new in std::mem::take(names) {
         match old_names.get_mut(&key(&new)).and_then(Vec::pop) {

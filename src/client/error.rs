@@ -17,8 +17,7 @@ pub struct Error {
     /// What has failed, such as `write /a`. Empty if `why` says it.
     what: String,
     why: String,
-    /// Whether the error comes from a call to the cluster, and not from a check in this client. Both can find an
-    /// argument invalid, and [`Error::is_usage`] must tell the two cases apart.
+    /// Whether the error comes from a call to the cluster, and not from a check in this client.
     is_of_call: bool,
     /// Set if a certificate was refused because it has expired, or is not valid yet. The cause may be a wrong clock,
     /// so a mount that starts can decide to wait and try again.
@@ -100,19 +99,16 @@ impl Error {
         Error::new(ErrorKind::Other, why)
     }
 
-    /// A certificate cannot be used, or was refused.
     #[doc(hidden)]
     pub fn denied(why: &dyn fmt::Display, date_error: Option<DateError>) -> Error {
         Error { date_error, ..Error::new(ErrorKind::PermissionDenied, why.to_string()) }
     }
 
-    /// The error of a call that the cluster refused or did not complete.
     #[doc(hidden)]
     pub fn call(action: &str, on: &dyn fmt::Display, failure: &Failure) -> Error {
         Error::from(failure.clone()).during(action, on)
     }
 
-    /// The error of a rename that the cluster refused or did not complete.
     pub(crate) fn of_rename(failure: Failure) -> Error {
         let Failure::Refused(Refusal::MUST_COPY) = failure else { return failure.into() };
         let why = "a directory with entries or a file with several names cannot be moved into a folder for temporary \
@@ -121,20 +117,19 @@ impl Error {
         Error { is_of_call: true, ..Error::new(ErrorKind::WrongKind, why) }
     }
 
-    /// Whether this client has found an argument invalid by itself, without a refusal from the cluster. A subcommand
-    /// then ends with the exit code for wrong usage.
+    /// Whether this client has found an argument invalid by itself. A subcommand then ends with the exit code for wrong
+    /// usage.
     #[doc(hidden)]
     pub fn is_usage(&self) -> bool {
         self.kind == ErrorKind::InvalidInput && !self.is_of_call
     }
 
-    /// Say what has failed. With the action `write` on `/a`, the text becomes `cannot write /a: …`.
+    /// With the action `write` on `/a`, the text becomes `cannot write /a: …`.
     #[doc(hidden)]
     pub fn during(self, action: &str, on: &dyn fmt::Display) -> Error {
         Error { what: format!("{action} {on}"), ..self }
     }
 
-    /// Add a remark to the text.
     #[doc(hidden)]
     pub fn and(self, remark: &str) -> Error {
         Error { why: format!("{}; {remark}", self.why), ..self }
@@ -184,7 +179,6 @@ fn kind_of(refusal: &Refusal) -> ErrorKind {
         Refusal::WrongKind => ErrorKind::WrongKind,
         Refusal::NotEmpty => ErrorKind::DirectoryNotEmpty,
         Refusal::NotPermitted | Refusal::ReadOnly => ErrorKind::PermissionDenied,
-        // `NoSnapshot`: no further snapshot can be made, because the disks are full or snapshots have reached a limit.
         Refusal::NoSpace | Refusal::NoSnapshot(Shortage::Disks) => ErrorKind::StorageFull,
         Refusal::QuotaExceeded | Refusal::NoSnapshot(_) => ErrorKind::QuotaExceeded,
         Refusal::Invalid | Refusal::IntoItself => ErrorKind::InvalidInput,

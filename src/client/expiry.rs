@@ -1,10 +1,4 @@
-//! Setting, reading and listing the expiries of files.
-//!
-//! The cluster removes an expired file by itself. A client only sets the deadline with the command `SetExpiry`, and
-//! reads it from the computed attributes `user.keelfs.ttl` and `user.keelfs.expires`.
-//!
-//! A *folder for temporary files* is a directory with a `default-ttl` such as `1h inside`. A file that is created below
-//! the folder or moved there is a *temporary file*: it expires, unless it is moved out of the folder.
+//! Sets, reads and lists the expiries of files.
 
 use super::calls::{Client, DIRECTORIES_AT_ONCE, Pages};
 use super::error::{Error, ErrorKind, Result};
@@ -17,7 +11,6 @@ use keelfs_proxy::{Failure, ask};
 use std::path::Path;
 use std::time::Duration;
 
-/// Files whose expiry is read at the same time.
 const FILES_AT_ONCE: usize = 64;
 
 /// A name whose file will expire.
@@ -27,7 +20,7 @@ pub struct Expiring {
     pub seconds_left: u64,
     /// The deadline, in seconds since 1970.
     pub unix_seconds: u64,
-    /// It is a temporary file: it has its expiry from being inside a folder for temporary files.
+    /// It has its expiry from being inside a folder for temporary files.
     pub is_inside: bool,
     /// It is a directory with entries, which outlasts its deadline until it is empty.
     pub waits_until_empty: bool,
@@ -53,7 +46,7 @@ impl Client {
         TreePath::with(path.as_ref(), "set the expiry of", set).await
     }
 
-    /// As [`Client::on_file`]. A symbolic link has an expiry of its own, but the caller may mean that of the target.
+    /// A symbolic link has an expiry of its own, but the caller may mean that of the target.
     async fn on_file_but_no_link<T, F>(&self, path: &TreePath, call: impl Fn(Ino) -> F) -> Result<T>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -65,7 +58,6 @@ impl Client {
         result.ok_or_else(|| Error::new(ErrorKind::WrongKind, why))
     }
 
-    /// The value of a directory's attribute `default-ttl`, if it has one.
     #[doc(hidden)]
     pub async fn default_ttl(&self, path: &TreePath) -> Result<Option<String>> {
         let value = self.on_file(path, |file| self.xattr(file.ino, Bytes::from("user.keelfs.default-ttl"))).await;
@@ -81,7 +73,7 @@ impl Client {
         Ok(all)
     }
 
-    /// Visit `top`, and then the entries of all directories below it. What is deleted meanwhile is left out.
+    /// What is deleted meanwhile is left out.
     async fn walk_expiring(&self, top: &TreePath) -> Result<Vec<Expiring>, Failure> {
         let mut all = Vec::new();
         let mut unlisted_directories = Vec::new();
@@ -89,12 +81,10 @@ impl Client {
         loop {
             unlisted_directories.extend(batch.iter().filter(|(_, file)| file.kind == FileKind::Directory).cloned());
 
-            // Read the expiries of the batch, and keep the files that have one.
             let reads = stream::iter(batch).map(async |(path, file)| unless_deleted(self.expiring(path, file).await));
             let expiries: Vec<Option<Expiring>> = reads.buffer_unordered(FILES_AT_ONCE).try_collect().await?;
             all.extend(expiries.into_iter().flatten());
 
-            // The entries of some other directories are the next batch.
             if unlisted_directories.is_empty() {
                 return Ok(all);
             }
@@ -108,13 +98,11 @@ impl Client {
         }
     }
 
-    /// When and how a file expires. `None`: it does not.
     async fn expiring(&self, path: TreePath, file: Attributes) -> Result<Option<Expiring>, Failure> {
         let Some(seconds_left) = self.seconds_left(file.ino).await? else { return Ok(None) };
 
-        // Only the query `details` tells whether this is a temporary file: it appends the word `inside` to the value of
-        // `user.keelfs.expires`. But that value is meant for the copy in a backup, and is not always the deadline. So
-        // the deadline comes from an ordinary read of the same attribute.
+        // Only the query `details` tells whether this is a temporary file. But its value of `user.keelfs.expires` is
+        // meant for the copy in a backup, and is not always the deadline. So the attribute is read again.
         let xattrs = self.ask(ask::details(file.ino)).await?.xattrs;
         let Some((_, expires)) = xattrs.iter().find(|(name, _)| name == "user.keelfs.expires") else { return Ok(None) };
         let is_inside = syntax::strip_inside(expires).is_some();
@@ -122,7 +110,7 @@ impl Client {
 
         let waits_until_empty =
             file.kind == FileKind::Directory && self.next_page(&mut Pages::of(file.ino)).await?.is_some();
-        // A lock delays only the expiry of a temporary file, so the locks of other files are not read.
+        // A lock delays only the expiry of a temporary file.
         let locks = if is_inside { self.xattr(file.ino, Bytes::from("user.keelfs.locks")).await? } else { None };
         let waits_until_unlocked = locks.is_some_and(|locks| !locks.is_empty());
         Ok(Some(Expiring {
@@ -136,13 +124,11 @@ impl Client {
         }))
     }
 
-    /// The seconds until an inode expires. `None`: it does not expire.
     #[doc(hidden)]
     pub async fn seconds_left(&self, ino: Ino) -> Result<Option<u64>, Failure> {
         self.number(ino, "user.keelfs.ttl").await
     }
 
-    /// The value of a computed attribute that is a number. `None`: the inode lacks the attribute.
     async fn number(&self, ino: Ino, attribute: &'static str) -> Result<Option<u64>, Failure> {
         let Some(digits) = self.xattr(ino, Bytes::from(attribute)).await? else { return Ok(None) };
         let number = std::str::from_utf8(&digits).ok().and_then(|digits| digits.parse().ok());
@@ -150,7 +136,6 @@ impl Client {
     }
 }
 
-/// The result of a call on an inode, or the default value if the inode has expired or was deleted in the meantime.
 pub(super) fn unless_deleted<T: Default>(result: Result<T, Failure>) -> Result<T, Failure> {
     match result {
         Err(Failure::Refused(Refusal::NoSuchInode)) => Ok(T::default()),
@@ -158,7 +143,7 @@ pub(super) fn unless_deleted<T: Default>(result: Result<T, Failure>) -> Result<T
     }
 }
 
-/// The change that sets this time to live. `None` and zero remove the expiry.
+/// `None` and zero remove the expiry.
 pub fn expiry(ttl: Option<Duration>) -> Result<ExpiryChange> {
     match u64::try_from(ttl.unwrap_or_default().as_nanos()) {
         Ok(0) => Ok(ExpiryChange::Clear),

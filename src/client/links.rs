@@ -1,9 +1,8 @@
 //! Follows symbolic links, for the subcommands that read.
 //!
-//! The nodes follow no links, because a link could lead out of the directory to which a client's certificate is
-//! restricted. So the client reads each link itself. For example, if `/current` is a link to `releases/7`, then
-//! `/current/a` becomes `/releases/7/a`. A link with an absolute target leads out of the tree, because its target is a
-//! path on a machine that mounts the tree.
+//! The nodes follow no links, because a link could lead out of the directory of a scoped certificate. So the client
+//! reads each link itself. A link with an absolute target leads out of the tree, because its target is a path on a
+//! machine that mounts the tree.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -20,7 +19,6 @@ use std::path::PathBuf;
 /// The most links that one path may lead through, as in Linux.
 const LINKS_MAX: usize = 40;
 
-/// Where a path leads.
 enum Destination {
     /// To this path of the tree, which has no links.
     Inside(TreePath),
@@ -33,13 +31,12 @@ enum Destination {
 }
 
 impl Client {
-    /// The path of the file to which `path` leads, with all links followed. If the last name is a link that dangles or
-    /// cannot be followed, the result is the path of that link instead.
+    /// As [`Client::real_path`]. If the last name is a link that dangles or cannot be followed, the result is the path
+    /// of that link instead.
     #[doc(hidden)]
     pub async fn target_or_link(&self, path: &TreePath) -> Result<TreePath> {
         match self.real_path(path).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-            // A link cannot be followed, as when it leads out of the tree or in a circle.
             Err(_) => {}
             Ok(real) => {
                 if self.find(&real).await?.is_some() {
@@ -47,7 +44,6 @@ impl Client {
                 }
             }
         }
-        // The path leads to no file of the tree, so leave its last name as it is.
         self.real_directory(path).await
     }
 
@@ -63,10 +59,10 @@ impl Client {
     /// Follow all links in a path. The result has no links, and need not exist.
     #[doc(hidden)]
     pub async fn real_path(&self, path: &TreePath) -> Result<TreePath> {
-        // Most paths have no links. One query for the whole path shows that, and saves the walk name by name.
+        // Most paths have no links, and one query shows that.
         let may_have_links = match self.resolve(path).await {
             Ok(found) => found.kind == FileKind::Symlink,
-            // A node follows no links, so it also gives this refusal if a name before the last one is a link.
+            // A node also gives this refusal if a name before the last one is a link.
             Err(Failure::Refused(Refusal::NotDirectory)) => true,
             // The node has met no link before the name that it has refused, such as a missing one.
             Err(Failure::Refused(_)) => false,
@@ -99,9 +95,8 @@ impl Client {
         Some(local)
     }
 
-    /// Walk along a path name by name, and replace each link with its target.
     async fn follow(&self, directory: TreePath, path: &[u8]) -> Result<Destination> {
-        // `real` is the part that has been walked, without links. `remaining` is a stack with the next name on top.
+        // `real` is the part that has been walked, without links.
         let mut real = directory;
         let mut remaining = names_in_reverse(path);
         let mut links = 0;
@@ -137,12 +132,10 @@ impl Client {
     }
 }
 
-/// The names of a path as a stack, with the first name on top.
 fn names_in_reverse(path: &[u8]) -> Vec<Vec<u8>> {
     path.rsplit(|byte| *byte == b'/').map(<[u8]>::to_vec).collect()
 }
 
-/// The error for a link that cannot be followed. `why` says where the link leads.
 fn refused(why: &str) -> Error {
     Error::new(ErrorKind::WrongKind, format!("a symbolic link leads {why}"))
 }

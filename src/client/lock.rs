@@ -1,8 +1,7 @@
 //! The library's locks on files. They conflict with `flock` on any mount of the cluster, and with each other.
 //!
-//! A lock belongs to a session, and ends when that session expires. The danger is a holder that has lost its
-//! connection, and goes on working while the cluster gives the lock to the next holder. So the holder must notice the
-//! loss, and stop, before the cluster ends its session.
+//! A lock ends when its session expires. So a holder that has lost its connection must notice that, and stop, before
+//! the cluster ends the session and gives the lock to the next holder.
 //!
 //! Each lock has a session of its own. That lets each lock have its own lifetime (`ttl`), and lets one log entry end
 //! both the lock and the files that it has [published](Lock::publish).
@@ -44,14 +43,12 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-/// The cluster tells holders apart by session and owner. Each lock has its own session, so one owner serves all.
+/// Each lock has its own session, so one owner serves all.
 const OWNER: LockOwner = LockOwner::Flock(0);
 const WHOLE_FILE: LockRange = LockRange { start: 0, end: u64::MAX };
-/// The time limits of successive tries to renew a session. The first ones are short, so that the client soon moves on
-/// from a node that does not answer. After the last one, the list begins again.
+/// The first tries of a renewal are short, so that the client soon moves on from a node that does not answer.
 const RENEWAL_TIMEOUTS: [Duration; 4] =
     [Duration::from_secs(1), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
-/// The pause after a failed try of a renewal.
 const RENEWAL_PAUSE: Duration = Duration::from_millis(10);
 /// How often a waiter checks that it still reaches the cluster.
 const REACHABILITY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -64,7 +61,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const PATH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most time that the holder of a displaced lock has to stop.
 const DISPLACED_TIME_MAX: Duration = Duration::from_secs(5);
-/// How long [`Lock::refuse_late_changes`] waits for the cluster.
 const BARRIER_TIME: Duration = Duration::from_secs(5);
 /// The earliest time since the boot, which has always passed.
 const ALREADY_PASSED: Duration = Duration::ZERO;
@@ -75,7 +71,7 @@ pub struct LockOptions {
     is_shared: bool,
     wait: Option<Duration>,
     ttl: Option<Duration>,
-    /// Lock the root directory instead of a file. See [`Client::lock_root`].
+    /// See [`Client::lock_root`].
     is_of_root: bool,
 }
 
@@ -111,7 +107,6 @@ pub struct Lock {
     /// Keeps the inode if it loses its name. Otherwise the cluster would delete the inode with its queue of waiters,
     /// who would at once lock a new file at the path while this holder still runs.
     _in_use: InUse,
-    /// Runs [`LockSession::watch_path`].
     _watching: AbortOnDropHandle<()>,
 }
 
@@ -152,7 +147,6 @@ enum WaitLimit {
     Until(Instant),
 }
 
-/// Why one attempt has not got the lock.
 enum AttemptError {
     /// Somebody has created, removed or replaced the file at the path meanwhile.
     FileChanged,
@@ -167,7 +161,6 @@ impl LockCall<'_> {
 }
 
 impl WaitLimit {
-    /// A wait that is too long for an `Instant` is unlimited too.
     fn from_now(wait: Option<Duration>) -> WaitLimit {
         wait.and_then(|wait| Instant::now().checked_add(wait)).map_or(WaitLimit::Unlimited, WaitLimit::Until)
     }
@@ -266,18 +259,16 @@ impl Client {
         }
     }
 
-    /// Make one attempt to lock, in a new session.
     async fn attempt_lock(&self, call: &mut LockCall<'_>) -> Result<Lock, AttemptError> {
         let LockCall { path, options, ttl, .. } = *call;
 
-        // Open the session. On each early return, dropping the renewer ends the session, and so withdraws the request.
+        // On each early return, dropping the renewer ends the session, and so withdraws the request.
         let session = Arc::new(LockSession::open(self.sibling(), ttl).await?);
         let _renewing = AbortOnDropHandle::new(tokio::spawn(session.clone().keep_renewing()));
         let _renewer = Renewer { client: session.client.clone(), _renewing };
         let set_lifetime = Command::SetLifetime { ns: ttl.as_nanos() as u64 };
         session.submit(set_lifetime, self.deadline()).await.map_err(lock_error)?;
 
-        // Find the inode, keep it open, and lock it.
         let ino = if options.is_of_root { Ino::ROOT } else { session.client.find_or_create(path).await? };
         let _in_use = session.client.proxy.keep_open(ino).ok_or(AttemptError::FileChanged)?;
         let generation = session.acquire(ino, call, self.deadline()).await?;
@@ -292,7 +283,6 @@ impl Client {
         Ok(Lock { session, ino, token, _renewer, _in_use, _watching })
     }
 
-    /// The file at a path, or a new one.
     async fn find_or_create(&self, path: &TreePath) -> Result<Ino, AttemptError> {
         if let Some(file) = self.find(path).await? {
             check_is_file(&file)?;
@@ -317,7 +307,7 @@ impl Client {
 }
 
 impl LockSession {
-    /// Open a session for this client, which must not be used for anything else.
+    /// The client must not be used for anything else.
     async fn open(client: Client, ttl: Duration) -> Result<LockSession, Failure> {
         let sender = client.sender().await?;
         Ok(LockSession {
@@ -330,14 +320,14 @@ impl LockSession {
         })
     }
 
-    /// Execute a command in the session. Any command renews the session, so its success postpones `stop_by`.
+    /// Any command renews the session, so its success postpones `stop_by`.
     async fn submit(&self, command: Command, until: Instant) -> Result<Reply, Failure> {
         let Sender { session, credentials, .. } = self.sender;
         let sent = since_boot();
         let reply = Box::pin(self.client.proxy.submit_within(session, credentials, command, Bytes::new(), until)).await;
 
-        // A deliberate bug, which the simulation must find: a holder with a short lifetime counts on the default one,
-        // and so keeps working after the cluster has ended its session.
+        // A deliberate bug, which the simulation must find: the holder keeps working after the cluster has ended its
+        // session.
         let ttl =
             if bugs::is_enabled(Bug::LockOutlastsSession) { Duration::from_nanos(SESSION_TTL_NS) } else { self.ttl };
         let mut stop_by = self.stop_by.lock();
@@ -349,7 +339,6 @@ impl LockSession {
         reply
     }
 
-    /// Renew the session again and again, until it has ended.
     async fn keep_renewing(self: Arc<Self>) {
         loop {
             sleep((self.ttl / 6).min(KEEP_ALIVE_INTERVAL)).await;
@@ -363,8 +352,7 @@ impl LockSession {
         }
     }
 
-    /// Check the path regularly until the lock is displaced, and then set the time by which the holder must stop. Each
-    /// check that finds the locked file in place also restores the published files.
+    /// Check the path regularly until the lock is displaced.
     async fn watch_path(self: Arc<Self>, path: TreePath, ino: Ino) {
         loop {
             sleep(PATH_CHECK_INTERVAL).await;
@@ -375,29 +363,28 @@ impl LockSession {
                 Err(_) => {}
             }
         }
-        // The holder gets a sixth of the lifetime to stop, as after a failed renewal, or less if the lifetime is long.
-        // With so little time left, `Lock::is_lost` is true from now on.
+        // With at most a sixth of the lifetime left, `Lock::is_lost` is true from now on.
         let stop_by = since_boot() + (self.ttl / 6).min(DISPLACED_TIME_MAX);
         *self.locked_file.lock() = LockedFile::Displaced { stop_by };
     }
 
-    /// Create the published files again that are missing, for example because a restore has replaced the content of
-    /// their directory. After a failure, the next check tries again.
+    /// A published file may be missing, for example because a restore has replaced the content of its directory. After
+    /// a failure, the next check tries again.
     async fn publish_again(&self) {
         let client = &self.client;
         let published = self.published.lock().clone();
         for (path, contents) in published {
             let is_missing = client.metadata(&path).await.is_err_and(|error| error.kind() == ErrorKind::NotFound);
             if is_missing {
-                // Version 0 demands that the path is still free, so a file that was created meanwhile is not replaced.
+                // A file that was created meanwhile must not be replaced.
                 let create = Transaction::new().if_version(&path, 0).publish(&path, contents);
                 let _ = client.commit_as(self.sender, &create).await;
             }
         }
     }
 
-    /// Request the lock, with this `deadline` for the reply, and then wait for it as long as the `call` allows. Returns
-    /// the lock's *generation*: the fencing token of the latest exclusive lock on the inode.
+    /// `deadline` limits only the request, and not the wait. Returns the lock's *generation*: the fencing token of the
+    /// latest exclusive lock on the inode.
     async fn acquire(&self, ino: Ino, call: &mut LockCall<'_>, deadline: Instant) -> Result<u64, AttemptError> {
         let mode = if call.options.is_shared { LockMode::Shared } else { LockMode::Exclusive };
         let wait = call.wait.has_time_left();
@@ -413,30 +400,27 @@ impl LockSession {
         }
     }
 
-    /// As [`LockSession::await_grant`], but fail with `LockConflict` when the limit is reached.
     async fn await_grant_within(&self, ino: Ino, limit: WaitLimit) -> Result<u64, Failure> {
         let WaitLimit::Until(until) = limit else { return self.await_grant(ino).await };
         timeout_at(until.into(), self.await_grant(ino)).await.unwrap_or(Err(Refusal::LockConflict.into()))
     }
 
-    /// Wait until the queued request is granted. Returns the generation of the lock.
+    /// Returns the generation of the lock.
     async fn await_grant(&self, ino: Ino) -> Result<u64, Failure> {
         let client = &self.client;
         let mut waiter = client.proxy.lock_waiter(self.sender.session, (ino, OWNER, WHOLE_FILE));
         let status = || ask::lock_status(ino, self.sender.session, OWNER, WHOLE_FILE);
         loop {
-            // `peek` is cheap, but its answer may be outdated. An outdated "waiting" only makes this loop wait on. Any
-            // other answer would end the wait, so `ask` must confirm it.
+            // `peek` is cheap, but may be outdated. So `ask` must confirm any answer that would end the wait.
             if client.peek(status()).await? != LockStatus::Waiting {
                 match client.ask(status()).await? {
                     LockStatus::Held { generation } => return Ok(generation),
-                    // Neither granted nor queued: the cluster has dropped the request, as it does when a session ends.
+                    // The cluster has dropped the request, as it does when a session ends.
                     LockStatus::Gone => return Err(Refusal::SessionEnded.into()),
                     LockStatus::Waiting => {}
                 }
             }
-            // Sleep until the request may have been granted. Wake up earlier now and then, so that the next query
-            // notices if the cluster cannot be reached.
+            // Wake up now and then, so that the next query notices if the cluster cannot be reached.
             let _ = tokio::time::timeout(REACHABILITY_CHECK_INTERVAL, waiter.turn()).await;
         }
     }
@@ -481,7 +465,7 @@ impl Lock {
         Ok(())
     }
 
-    /// Fail if the locked file is at this path. A published file would replace it, and so displace the lock.
+    /// A published file would replace the locked file, and so displace the lock.
     async fn check_is_other_file(&self, path: TreePath) -> Result {
         match self.session.client.find(&path).await? {
             Some(file) if file.ino == self.ino => {
@@ -497,7 +481,6 @@ impl Lock {
         self.session.client.proxy.close().await;
     }
 
-    /// Whether the holder has only the last sixth of the lifetime left, in which it must stop.
     #[doc(hidden)]
     pub fn is_lost(&self) -> bool {
         self.time_left() <= self.session.ttl / 6
@@ -513,15 +496,13 @@ impl Lock {
         }
     }
 
-    /// Whether the path no longer leads to the locked file.
     #[doc(hidden)]
     pub fn is_displaced(&self) -> bool {
         matches!(*self.session.locked_file.lock(), LockedFile::Displaced { .. })
     }
 
-    /// Set a *barrier*: the leader then refuses all commands that were sent before it. A program that ran under this
-    /// lock may have timed out on a change that is still on its way, and that change must not take effect under the
-    /// next holder.
+    /// Set a barrier. A program that ran under this lock may have timed out on a change that is still on its way, and
+    /// that change must not take effect under the next holder.
     ///
     /// If the cluster does not confirm the barrier in time, abandon the session instead of releasing the lock. The
     /// session then expires, which sets a barrier too.
@@ -540,11 +521,8 @@ impl fmt::Debug for Lock {
     }
 }
 
-/// The error of an attempt to lock.
-///
 /// The session of a failed attempt is closed, so the attempt leaves no lock, even if the outcome of a command was
-/// unknown. The caller can safely try again, as it can if the session has ended by itself. Both cases are therefore
-/// reported as `NoMajority`, which tells the caller that nothing was changed.
+/// unknown. `NoMajority` tells the caller that it can safely try again.
 fn lock_error(failure: Failure) -> Error {
     match failure {
         Failure::Unknown | Failure::Refused(Refusal::SessionEnded) => Failure::NoMajority.into(),
@@ -552,10 +530,9 @@ fn lock_error(failure: Failure) -> Error {
     }
 }
 
-/// The token of a shared lock on `file`, which must be at least that of the last exclusive lock on its path.
-///
-/// The generation does not ensure that: if a new file has replaced the one that was locked, its generation is 0. But
-/// tokens and versions both follow the log index, so the new file's version is above the tokens of the replaced file.
+/// The token must be at least that of the last exclusive lock on the path. If a new file has replaced the one that was
+/// locked, its generation is 0. But tokens and versions both follow the log index, so the new file's version is above
+/// the tokens of the replaced file.
 fn shared_token(generation: u64, file: &Attributes) -> u64 {
     generation.max(file.version.0)
 }

@@ -57,7 +57,7 @@ impl Metadata {
     }
 }
 
-/// Convert a timestamp. One that `SystemTime` cannot hold becomes the start of 1970.
+/// A timestamp that `SystemTime` cannot hold becomes the start of 1970.
 pub fn system_time(time: Timestamp) -> SystemTime {
     let seconds = Duration::from_secs(time.seconds.unsigned_abs());
     let whole = if time.seconds < 0 { UNIX_EPOCH.checked_sub(seconds) } else { UNIX_EPOCH.checked_add(seconds) };

@@ -11,7 +11,6 @@ use rustix::fs::Mode;
 pub enum NewMode {
     /// The umask does not apply, as with `install -m`.
     Exact(u32),
-    /// The umask applies.
     Masked(u32),
 }
 
@@ -19,14 +18,14 @@ impl NewMode {
     /// As for a shell's `>`.
     pub const DEFAULT: NewMode = NewMode::Masked(0o666);
 
-    /// As cp(1) gives it to the copy of a file that has this mode.
+    /// As for cp(1).
     pub fn of_copy(source_mode: u32) -> NewMode {
         NewMode::Masked(source_mode & 0o777)
     }
 }
 
 impl Client {
-    /// The mode to send for a file in this directory. The commands that write a whole file apply no umask.
+    /// The commands that write a whole file apply no umask.
     pub(super) async fn mode_in(&self, directory: Ino, mode: NewMode) -> Result<u32, Failure> {
         let is_acl_relevant = self.apply_umask(mode, true) != self.apply_umask(mode, false);
         let has_default_acl = is_acl_relevant && self.has_default_acl(directory).await?;
@@ -49,7 +48,6 @@ impl Client {
     }
 }
 
-/// The umask of this process.
 pub(super) fn own_umask() -> u32 {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     let from_proc = keelfs_base::proc::field(&status, "Umask:").and_then(|digits| u32::from_str_radix(digits, 8).ok());

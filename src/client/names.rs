@@ -37,8 +37,8 @@ impl Client {
 
     async fn list(&self, path: &TreePath) -> Result<Vec<DirEntry>> {
         let entries = self.on_file(path, |directory| self.entries(directory.ino, usize::MAX)).await?;
-        // Entries are listed oldest first, in pages. If a name is replaced between two pages, it can come twice: with
-        // its old inode, and later with its new one. The map keeps the later entry.
+        // A name that is replaced between two pages can come twice. The map keeps the later entry, which has the new
+        // inode.
         let by_name = entries.into_iter().map(|entry| (entry.name, Metadata(entry.attributes)));
         let by_name: std::collections::BTreeMap<_, _> = by_name.collect();
         Ok(by_name.into_iter().map(|(name, metadata)| DirEntry { name, metadata }).collect())
@@ -67,7 +67,7 @@ impl Client {
             }
         }
 
-        // The loop skips every name that exists, even that of a regular file. `path` itself must be a directory.
+        // The loop skips every name that exists, even that of a regular file.
         if self.resolve(path).await?.kind == FileKind::Directory {
             Ok(())
         } else {
@@ -89,9 +89,8 @@ impl Client {
     async fn rename_path(&self, from_path: &Path, to_path: &Path) -> Result {
         let from = TreePath::with(from_path, "move", |from| async move { self.locate(&from).await }).await?;
         let to = TreePath::with(to_path, "create", |to| async move { self.locate(&to).await }).await?;
-        // `moved` and `replaced` could demand certain inodes at the two names. Here any will do.
         let rename = Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None };
-        // The path is parsed already. `TreePath::with` is used only so that an error begins "cannot move FROM".
+        // `TreePath::with` only makes an error begin with "cannot move FROM".
         TreePath::with(from_path, "move", |_| async { self.run(rename).await.map_err(Error::of_rename) }).await
     }
 
@@ -108,26 +107,22 @@ impl Client {
         TreePath::with(path.as_ref(), "create", |path| async move { self.put_link(&path, target).await }).await
     }
 
-    /// Create the link directly if its name is free, and otherwise through a rename.
     async fn put_link(&self, path: &TreePath, target: Bytes) -> Result {
         let to = self.locate(path).await?;
         let parent = to.parent;
         let node = NewNode::Symlink { target };
-        // A symbolic link has no permissions of its own, so the mode and the umask do not matter.
         let make = |name| Command::Make { parent, name, node: node.clone(), mode: 0, umask: 0 };
         match self.run(make(to.name.clone())).await {
             Err(Failure::Refused(Refusal::NameTaken)) => {}
             made => return Ok(made?),
         }
 
-        // The name is taken. Create the link under a hidden name, and rename it over the old file.
         let hidden = hidden_name()?;
         self.run(make(hidden.clone())).await?;
         let from = Location { parent, name: hidden.clone() };
         let renamed =
             self.run(Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None }).await;
         if renamed.is_err() {
-            // Clean up. If that fails too, report only the failure of the rename.
             let _ = self.run(Command::Unlink { parent, name: hidden, expected: None }).await;
         }
         Ok(renamed?)

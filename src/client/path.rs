@@ -14,17 +14,16 @@ use std::path::Path;
 #[derive(Clone, Debug, Eq)]
 pub struct TreePath(Vec<u8>, Spelling);
 
-/// Details of how the user has typed a path, which the normalized path no longer shows. Subcommands need them, because
-/// they treat `dir/` and `dir/.` differently from `dir`, as cp(1) and mv(1) do.
+/// How the user has typed a path. Subcommands treat `dir/` and `dir/.` differently from `dir`, as cp(1) and mv(1) do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Spelling {
     /// The path ends with a slash, `.` or `..`.
     pub is_directory: bool,
     /// Its last name is `.` or `..`.
     pub ends_with_dot: bool,
-    /// The user has typed a local path whose last name is a mount point, or a symbolic link with a slash after it. For
-    /// example, if `current` is a link to `v2`, then `/srv/shared/current/` leads to `/v2` in the tree. `keelfs rm` and
-    /// `keelfs mv` refuse such a path: they would remove or move `v2`, which the user has not named.
+    /// A local path is *indirect* if its last name is a mount point, or a symbolic link with a slash after it. If
+    /// `current` is a link to `v2`, then `/srv/shared/current/` leads to `/v2` in the tree. `keelfs rm` and `keelfs mv`
+    /// refuse such a path, because the user has not named `v2`.
     pub is_indirect: bool,
 }
 
@@ -43,7 +42,7 @@ impl PartialEq for TreePath {
 }
 
 impl TreePath {
-    /// Normalize a path: `//a/./b/` becomes `/a/b`. It must begin with a slash, and must not contain `..`.
+    /// Normalize a path: `//a/./b/` becomes `/a/b`.
     pub fn new(path: &[u8]) -> Result<TreePath> {
         let parts: Vec<&[u8]> = path.split(|byte| *byte == b'/').filter(|part| !matches!(*part, b"" | b".")).collect();
         if parts.contains(&&b".."[..]) {
@@ -55,8 +54,7 @@ impl TreePath {
         Ok(TreePath([b"/", parts.join(&b'/').as_slice()].concat(), Spelling::of(path)))
     }
 
-    /// This path, with the spelling of `typed`. That is what the user has typed for this path, such as the local path
-    /// `/srv/shared/app/` for `/app`.
+    /// `typed` is what the user has typed for this path, such as the local path `/srv/shared/app/` for `/app`.
     pub fn spelled_as(self, typed: &[u8], is_indirect: bool) -> TreePath {
         let TreePath(bytes, _) = self;
         TreePath(bytes, Spelling { is_indirect, ..Spelling::of(typed) })
@@ -67,8 +65,7 @@ impl TreePath {
         *spelling
     }
 
-    /// Parse the path that a user has given, and run an operation on it. Any error then begins with
-    /// `cannot ACTION PATH`, as in `cannot write /a`.
+    /// Parse a path, and run an operation on it. Any error then begins with `cannot ACTION PATH`.
     pub async fn with<T, F>(path: &Path, action: &str, operation: impl FnOnce(TreePath) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
@@ -89,7 +86,7 @@ impl TreePath {
         self.as_bytes() == b"/"
     }
 
-    /// This path with a name, or a relative path, appended. An empty `name` appends nothing.
+    /// `name` may also be a relative path, or empty.
     pub fn join(&self, name: &[u8]) -> TreePath {
         let slash: &[u8] = if self.is_root() || name.is_empty() { b"" } else { b"/" };
         TreePath([self.as_bytes(), slash, name].concat(), Spelling::default())
@@ -111,8 +108,6 @@ impl TreePath {
         Some((parent, &bytes[slash + 1..]))
     }
 
-    /// As [`TreePath::split`], for a name that is to be created or removed. Fails for the root, and for an invalid
-    /// name.
     pub fn parent_and_name(&self) -> Result<(TreePath, Name)> {
         let (parent, name) = self.split().ok_or_else(|| invalid("it is the root directory"))?;
         Ok((parent, Name::new(name).map_err(|why| invalid(why.to_string()))?))

@@ -1,9 +1,8 @@
 //! Finds out which cluster the named nodes belong to.
 //!
-//! A client is given addresses, but no id of a cluster. Usually all these nodes are of one cluster. But
-//! `keelfs recover` makes a new cluster from a surviving node, and nodes of the former cluster may come back at their
-//! addresses. So the client asks all nodes, and uses the cluster that has replaced the others. Unrelated clusters are
-//! an error.
+//! Usually they are all of one cluster. But `keelfs recover` makes a new cluster from a surviving node, and nodes of
+//! the former cluster may come back at their addresses. So the client asks all nodes, and uses the cluster that has
+//! replaced the others. Unrelated clusters are an error.
 
 use super::error::{Error, ErrorKind, Result};
 use futures_util::StreamExt;
@@ -25,7 +24,6 @@ const ACCESS_TIMEOUT: Duration = Duration::from_secs(1);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The cluster to use.
 pub struct Chosen {
     pub cluster: Uuid,
     /// A client that uses only that cluster.
@@ -34,8 +32,7 @@ pub struct Chosen {
     pub warning: Option<String>,
 }
 
-/// Ask the nodes with the client `any`, which accepts all clusters, and choose their cluster. `None`: no node has
-/// answered, but one may be running and slow. The caller then decides whether to wait for that node.
+/// `any` is a client that accepts all clusters. `None`: no node has answered, but one may be running and slow.
 ///
 /// Fails before the deadline if waiting does not help: if the nodes belong to unrelated clusters, if none is running,
 /// or if all running nodes refuse this client.
@@ -49,8 +46,7 @@ pub async fn choose_cluster(any: &ClusterClient, nodes: &[SocketAddr], deadline:
             let client = any.narrowed_to(usable, cluster)?;
             return Ok(Some(Chosen { cluster, client, warning }));
         }
-        // No node has told its cluster. A refusal by one node is no error yet while another node is silent, because the
-        // silent node may still accept this client.
+        // A refusal by one node is no error yet, because a silent node may still accept this client.
         if probe.has_silent {
             return Ok(None);
         }
@@ -73,7 +69,6 @@ pub fn no_response(nodes: &[SocketAddr]) -> Error {
     Error::new(ErrorKind::Unavailable, why)
 }
 
-/// What the nodes have answered.
 #[derive(Default)]
 pub struct ClusterProbe {
     /// The nodes that have answered, by their cluster.
@@ -85,7 +80,6 @@ pub struct ClusterProbe {
 }
 
 impl ClusterProbe {
-    /// Ask all nodes at the same time. After the first answer, the others get only [a short time](OTHERS_TIME).
     pub async fn of(client: &ClusterClient, nodes: &[SocketAddr], deadline: Instant) -> ClusterProbe {
         let begun = Instant::now();
         // Also fetch the certificates that each node knows as revoked, so that the client refuses them from now on.
@@ -104,18 +98,15 @@ impl ClusterProbe {
                     wait_until = wait_until.min(begun + 2 * begun.elapsed() + OTHERS_TIME);
                 }
                 Err(why) if why.is_failed_handshake() => probe.refusal = Some(why),
-                // The machine has answered that no node runs there, so waiting would not help.
                 Err(why) if why.nothing_listens() => {}
                 Err(_) => probe.has_silent = true,
             }
         }
-        // What is left in `answers` are the nodes that have not answered in time.
         probe.has_silent |= !answers.is_empty();
         probe
     }
 
-    /// The cluster to use, and a warning if nodes of clusters that it has replaced have answered too. `None`: no node
-    /// has answered.
+    /// The cluster to use, and the [warning](Chosen::warning). `None`: no node has answered.
     pub fn choose(&self) -> Result<Option<(Uuid, Option<String>)>> {
         let is_replaced = |cluster: &Uuid| self.clusters.keys().any(|other| lineage::supersedes(*other, *cluster));
         let (former, current): (Vec<Uuid>, Vec<Uuid>) = self.clusters.keys().copied().partition(is_replaced);
@@ -141,7 +132,6 @@ impl ClusterProbe {
         self.clusters.iter().any(|(other, nodes)| *other != cluster && nodes.contains(node))
     }
 
-    /// These clusters with the addresses of their nodes, for a message.
     fn describe(&self, clusters: &[Uuid]) -> String {
         let mut parts = Vec::new();
         for cluster in clusters {

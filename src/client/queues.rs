@@ -3,8 +3,7 @@
 //! For example, 100 tasks have read version 41 of a counter, and each calls `compare_and_swap`. At most one can
 //! succeed. The other 99 wait here for the first write, and then find with a query that the version has changed.
 //!
-//! The queue is only an optimization: the cluster still compares the version of each write that is sent. If the query
-//! shows another version, the write fails before its command is ever sent, and so has certainly changed nothing.
+//! The queue is only an optimization: the cluster still compares the version of each write that is sent.
 
 use keelfs_fs::{Ino, Location, Name};
 use parking_lot::Mutex;
@@ -13,14 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 
-/// After this time, a write stops waiting for its turn, and is sent anyway. The write before it is probably stuck
-/// because the cluster does not answer.
+/// After this time, a write is sent anyway. The write before it is probably stuck because the cluster does not answer.
 const WAIT_TIME: Duration = Duration::from_millis(250);
 
-/// A file, by its directory and its name.
 type FileKey = (Ino, Name);
 
-/// The queues of the files that are being written.
 #[derive(Default)]
 pub struct WriteQueues {
     by_file: Mutex<HashMap<FileKey, Queue>>,
@@ -40,13 +36,11 @@ pub struct Turn<'a> {
     file: FileKey,
     /// `None`: the write has stopped waiting, and runs out of turn.
     guard: Option<OwnedMutexGuard<()>>,
-    /// Whether this write came after another write in the queue, and has waited until that write ended. The earlier
-    /// write may have changed the file's version, so the caller should query the version before it sends its command.
+    /// Whether this write has waited until an earlier write ended, which may have changed the file's version.
     pub has_followed: bool,
 }
 
 impl WriteQueues {
-    /// Wait for the earlier writes to this file, but no longer than [`WAIT_TIME`].
     pub async fn wait_for_turn(&self, at: &Location) -> Turn<'_> {
         let file = (at.parent, at.name.clone());
         let (lock, is_contended) = {
@@ -56,8 +50,7 @@ impl WriteQueues {
             (queue.lock.clone(), queue.writes > 1)
         };
 
-        // Dropping the `Turn` takes this write out of `Queue::writes`. Create it before the wait, so that this also
-        // happens if the future is dropped while it waits.
+        // Create the `Turn` before the wait, so that the write also leaves `Queue::writes` if the future is dropped.
         let mut turn = Turn { queues: self, file, guard: None, has_followed: false };
         turn.guard = tokio::time::timeout(WAIT_TIME, lock.lock_owned()).await.ok();
         turn.has_followed = is_contended && turn.guard.is_some();

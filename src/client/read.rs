@@ -1,8 +1,7 @@
 //! Reads one version of a file.
 //!
-//! A large file takes many requests, and another client may write between two of them. So each response has the version
-//! of the file, and a [`Reader`] compares it with that of the first response. If they differ, the reader fails, and
-//! [`Client::read`] begins again. Bytes of two versions are never mixed.
+//! A large file takes many requests, and another client may write between two of them. So a [`Reader`] compares the
+//! version in each response with that in the first one.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -44,7 +43,6 @@ pub struct Reader {
     head: Head,
     /// The first chunk, until it is returned.
     first: Bytes,
-    /// The offset of the next chunk.
     offset: u64,
     /// Keeps the inode if it loses its name. `None` if the first chunk is the whole file, if the file was removed
     /// before it could be kept, or if the reader comes directly from [`Client::open_inode`].
@@ -107,8 +105,8 @@ impl Client {
             check_is_file(&file)?;
             let mut in_use = None;
             if file.size > FIRST_BYTES.into() {
-                // The file takes several reads, and another client may remove it between them. The cluster keeps a
-                // removed file while a session has it open. So make sure that there is a session, and open the file.
+                // Another client may remove the file between the reads. The cluster keeps a removed file while a
+                // session has it open.
                 self.proxy.session(self.deadline()).await?;
                 in_use = self.proxy.keep_open(file.ino);
             }
@@ -120,15 +118,14 @@ impl Client {
         }
     }
 
-    /// Begin to read a file that was found at this path, with a first chunk of `first_bytes`. The reader does not keep
-    /// the file open, so it fails if the file is removed.
+    /// The reader does not keep the file open, so it fails if the file is removed.
     #[doc(hidden)]
     pub async fn open_inode(&self, path: &TreePath, ino: Ino, first_bytes: u32) -> Result<Reader> {
         let (head, first) = self.read_range(ino, 0, first_bytes).await?;
         Ok(Reader { client: self.clone(), path: path.clone(), ino, head, first, offset: 0, _in_use: None })
     }
 
-    /// Read bytes of one version. The `Head` has that version, and the size of the file in it.
+    /// Read bytes of one version.
     async fn read_range(&self, ino: Ino, offset: u64, length: u32) -> Result<(Head, Bytes)> {
         match Box::pin(self.proxy.read_as(ino, offset, length, Freshness::Linearizable, self.deadline())).await {
             // The file has changed during each of the proxy's attempts.
@@ -165,8 +162,7 @@ impl Reader {
 
     async fn read_next(&self) -> Result<Bytes> {
         match self.client.read_range(self.ino, self.offset, BODY_BYTES_MAX as u32).await {
-            // `offset` is before the end of this version, so bytes must come. An empty chunk would not advance
-            // `offset`, and the caller would read forever.
+            // An empty chunk would not advance `offset`, and the caller would read forever.
             Ok((head, bytes)) if head == self.head && !bytes.is_empty() => Ok(bytes),
             Ok(_) => Err(changed()),
             // A file of the live tree that is gone may have been replaced, so reading its path again can succeed. A
@@ -199,7 +195,6 @@ pub fn changed() -> Error {
     Error::new(ErrorKind::Changed, "it changed while it was read; read it again")
 }
 
-/// Fail unless this is a regular file, with an error that says what it is instead.
 pub fn check_is_file(file: &Attributes) -> Result {
     match file.kind {
         FileKind::File => Ok(()),

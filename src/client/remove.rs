@@ -1,7 +1,7 @@
 //! Removes files and directories.
 //!
 //! No command removes a whole tree. So [`remove_entry`] lists a page of a directory, removes those entries, many at a
-//! time, and then lists the directory again. That is repeated until the directory is empty, and can be removed itself.
+//! time, and repeats that until the directory is empty.
 
 use super::calls::{Client, Pages};
 use super::error::Result;
@@ -14,10 +14,8 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::path::Path;
 
-/// How many names are removed at the same time.
 const AT_ONCE: usize = 128;
 
-/// A name that is to be removed.
 struct Removal {
     parent: Ino,
     name: Name,
@@ -26,7 +24,6 @@ struct Removal {
     origin: Origin,
 }
 
-/// Where the name of a [`Removal`] comes from.
 enum Origin {
     /// It is the name with which the removal began.
     Caller,
@@ -50,7 +47,6 @@ struct Backlog {
     last_page_number: u64,
 }
 
-/// The result of one try to remove a name.
 enum Tried {
     Gone,
     /// The name is a directory that is not empty, so nothing was removed. This is the first page of its entries.
@@ -68,7 +64,6 @@ impl Backlog {
         Backlog { ready: vec![first], pages: HashMap::new(), last_page_number: 0 }
     }
 
-    /// Put these entries on the stack, the first one on top, and let their directory wait until they are gone.
     fn add_page(&mut self, directory: Removal, entries: Vec<DirectoryEntry>) {
         self.last_page_number += 1;
         let number = self.last_page_number;
@@ -78,7 +73,6 @@ impl Backlog {
         self.pages.insert(number, PendingPage { directory, entries_left });
     }
 
-    /// Count a name as gone. If it was the last one of its page, its directory is ready to be tried again.
     fn count_as_gone(&mut self, removal: &Removal) {
         let Origin::Page(number) = removal.origin else { return };
         let Entry::Occupied(mut page) = self.pages.entry(number) else { return };
@@ -116,7 +110,6 @@ impl Client {
         let remove = |path| async move {
             let Location { parent, name } = self.locate(&path).await?;
             let attributes = self.ask(ask::lookup(parent, name.clone())).await?;
-            // The cookie is a position in a listing, which the removal does not use.
             Ok(remove_entry(self, parent, &DirectoryEntry { name, cookie: 0, attributes }).await?)
         };
         TreePath::with(path.as_ref(), "remove", remove).await
@@ -143,7 +136,6 @@ pub async fn remove_entry(client: &Client, parent: Ino, entry: &DirectoryEntry) 
     }
 }
 
-/// Remove a name, or list its entries if it is a directory that is not empty.
 async fn remove_or_list(client: &Client, removal: &Removal) -> Result<Tried, Failure> {
     let parent = removal.parent;
     // If the name refers to another inode by now, the cluster refuses the command as `Raced`.
@@ -156,7 +148,6 @@ async fn remove_or_list(client: &Client, removal: &Removal) -> Result<Tried, Fai
         // Always list from the start, because the entries of earlier pages have been removed.
         match client.next_page(&mut Pages::of(removal.ino)).await {
             Ok(Some(entries)) => return Ok(Tried::HasEntries(entries)),
-            // The directory is empty, or already deleted.
             Ok(None) | Err(Failure::Refused(Refusal::NoSuchInode)) => {}
             Err(failure) => return Err(failure),
         }
@@ -169,7 +160,6 @@ async fn remove_or_list(client: &Client, removal: &Removal) -> Result<Tried, Fai
     }
 }
 
-/// A removal also succeeds if somebody else has removed or replaced the file, or if the file has expired.
 fn ignore_missing(removed: Result<(), Failure>) -> Result<(), Failure> {
     match removed {
         Err(Failure::Refused(Refusal::NoSuchName | Refusal::NoSuchInode | Refusal::Raced)) | Ok(()) => Ok(()),

@@ -26,7 +26,6 @@ impl Client {
     /// Add a schedule, or change the one with this name. A new one takes its first snapshot at once. Only for root,
     /// with a certificate that is not scoped.
     pub async fn set_schedule(&self, name: &str, every: Duration, keep: u32) -> Result {
-        // The error for invalid arguments passes through the call below, and so gets the same context as a refusal.
         let command_if_valid = schedule_command(name, every, keep);
         self.submit_snapshot_command(command_if_valid)
             .await
@@ -57,11 +56,10 @@ impl Client {
     }
 }
 
-/// The text for [`Schedule::failure`].
 fn reason(shortage: Shortage) -> String {
     match shortage {
         // The schedule keeps this failure until its next run, even if the disks have space again. So this text is in
-        // the past tense, unlike the one that `to_string` gives.
+        // the past tense.
         Shortage::Disks => "the disks were full".into(),
         other => other.to_string(),
     }

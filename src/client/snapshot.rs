@@ -1,8 +1,8 @@
 //! Takes, lists, reads and deletes snapshots.
 //!
 //! The files of a snapshot have inode numbers of their own, so the ordinary queries can read them. A [`Snapshot`] is
-//! therefore only a client whose paths begin at the snapshot's root: its `read("/notes")` is [`Client::read`] from
-//! there. [`Snapshot::restore`] is in `backup/restore/snapshot/library.rs`.
+//! therefore only a client whose paths begin at the snapshot's root. [`Snapshot::restore`] is in
+//! `restore/snapshot/library.rs`.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -29,7 +29,6 @@ use std::time::SystemTime;
 pub struct Snapshot {
     #[doc(hidden)]
     pub entry: SnapshotEntry,
-    /// A client whose paths begin at the root of the snapshot.
     #[doc(hidden)]
     pub client: Client,
 }
@@ -96,7 +95,6 @@ pub struct OptionNames {
 }
 
 impl Existing {
-    /// The choice that the options `replace` and `missing` make. `missing` overrides `replace`.
     pub fn of(replace: bool, missing: bool) -> Existing {
         match (replace, missing) {
             (_, true) => Existing::Keep,
@@ -163,7 +161,7 @@ impl Client {
     /// # Ok(()) }) }
     /// ```
     pub async fn create_snapshot(&self, name: &str) -> Result<u64> {
-        // The verdict says whether the snapshot fits into memory and disks. The leader fills it in.
+        // The leader fills in the verdict.
         let create = |name| SnapshotCommand::Create { name, verdict: Verdict::default() };
         let command = checked_name(name, NAME_BYTES_MAX).map(create);
         let reply = self
@@ -185,9 +183,8 @@ impl Client {
 
     /// All snapshots, oldest first. A certificate that is scoped to a directory gets those which have that directory.
     pub async fn snapshots(&self) -> Result<Vec<Snapshot>> {
-        // The query lists the snapshots in which `directory` lies at or below `within`. With one inode for both, these
-        // are all snapshots that have that inode. For a scoped certificate, the node translates `Ino::ROOT` to the
-        // certificate's directory.
+        // With one inode for both, the query lists all snapshots that have that inode. For a scoped certificate, the
+        // node translates `Ino::ROOT` to the certificate's directory.
         let directory = Ino::ROOT;
         let within = Ino::ROOT;
         let entries = self.ask_about_snapshots(ask::snapshots(directory, within)).await?;
@@ -202,7 +199,6 @@ impl Client {
     /// The snapshot with this name.
     pub async fn snapshot(&self, name: &str) -> Result<Snapshot> {
         let found = self.snapshots().await?.into_iter().find(|snapshot| snapshot.name() == name);
-        // The error refers the user to `keelfs snapshot list`.
         found.ok_or_else(|| unknown_name("list").during("read the snapshot", &quoted(name)))
     }
 
@@ -253,11 +249,9 @@ impl Client {
         .await
     }
 
-    /// What this client's tree has at a path, if anything.
     async fn version_at(&self, path: &TreePath, follows_links: bool) -> Result<Option<Metadata>> {
         let mut real = path.clone();
         if follows_links {
-            // This follows all links in the path. If the last one dangles, the result is the path of that link.
             match self.target_or_link(path).await {
                 Ok(target) => real = target,
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
@@ -272,11 +266,9 @@ impl Client {
         }
     }
 
-    /// A warning and advice for the user, if an empty directory named `.snapshots` hides the snapshots.
-    ///
-    /// Mounts simulate a directory `.snapshots` that shows the snapshots, unless the tree has a real entry of that
-    /// name. A user can create a real one by accident: if a program changes the simulated directory, as with `chmod`,
-    /// the mount makes a real directory in its place.
+    /// A warning and advice for the user, if a real, empty directory `.snapshots` hides the one that mounts simulate.
+    /// That can happen by accident: if a program changes the simulated directory, as with `chmod`, the mount makes a
+    /// real directory in its place.
     #[doc(hidden)]
     pub async fn hidden_snapshots(&self) -> Option<(String, &'static str)> {
         let path = self.ask(ask::hidden_snapshots()).await.ok()?;
@@ -284,9 +276,8 @@ impl Client {
         Some((format!("the empty directory {} hides the snapshots there", printable(&path)), advice))
     }
 
-    /// A remark for the error that the disks are full: how much deleted data the snapshots keep. `None`: they keep
-    /// none, or that is unknown. The remark recommends no snapshot to delete, because the sizes do not tell which
-    /// snapshots share the data.
+    /// A remark for the error that the disks are full. It recommends no snapshot to delete, because the sizes do not
+    /// tell which snapshots share the data.
     #[doc(hidden)]
     pub async fn space_in_snapshots(&self) -> Option<String> {
         let all = self.snapshot_usage().await.ok()?;
@@ -295,23 +286,19 @@ impl Client {
             .then(|| format!("snapshots keep {} of deleted data; if this lasts, see `keelfs status`", size(bytes)))
     }
 
-    /// Send a query about snapshots. If the cluster refuses it, add advice to the error.
     pub(super) async fn ask_about_snapshots<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T> {
         let error = match self.ask(ask).await {
             Ok(answer) => return Ok(answer),
             Err(failure @ Failure::Refused(Refusal::NotPermitted)) => {
                 Error::from(failure).and("use a certificate for the whole tree")
             }
-            // The cluster may lack the feature because some nodes run an old release. The error then names these nodes.
             Err(failure) => self.name_old_nodes(failure.into()).await,
         };
         Err(error.during("ask about", &"snapshots"))
     }
 
-    /// Execute a command. If the cluster refuses it, add advice to the error.
-    ///
-    /// `command` is an error if the caller's arguments were invalid. That error is passed through, so that the caller
-    /// can add "cannot …" to both kinds of error in one place.
+    /// An error in `command` is passed through, so that the caller can add "cannot …" to invalid arguments and to
+    /// refusals in one place.
     pub(super) async fn submit_snapshot_command(&self, command: Result<SnapshotCommand>) -> Result<Reply> {
         let command = command?;
         let is_schedule = matches!(command, SnapshotCommand::Schedule { .. } | SnapshotCommand::Unschedule { .. });
@@ -327,7 +314,6 @@ impl Client {
             }
             Refusal::NameTaken => error.and("choose another one, or delete that snapshot"),
             Refusal::NotPermitted => error.and("only root may do this, with a certificate that is not scoped"),
-            // `NoSnapshot` means that no further snapshot can be taken, and the `Shortage` says which limit is reached.
             Refusal::NoSnapshot(Shortage::Count) if is_schedule => {
                 error.and(&format!("all schedules together may keep {SNAPSHOTS_MAX}: see `keelfs snapshot schedule`"))
             }
@@ -338,7 +324,6 @@ impl Client {
             Refusal::NoSnapshot(Shortage::Disks) => {
                 error.and(&self.space_in_snapshots().await.unwrap_or_else(|| "see `keelfs status`".into()))
             }
-            // If the cluster lacks the feature, say which nodes to upgrade.
             _ => self.name_old_nodes(error).await,
         })
     }
@@ -356,7 +341,7 @@ impl Snapshot {
         self.entry.index.0
     }
 
-    /// When it was taken, by the clock of the leader.
+    /// When it was taken, by the leader's wall clock.
     pub fn time(&self) -> SystemTime {
         system_time(self.entry.time)
     }
@@ -387,8 +372,8 @@ impl Snapshot {
     }
 }
 
-/// Make one [`FileVersion`] of each run of consecutive trees in which a path has the same version. `found` says what
-/// the path has in each snapshot, and lastly in the live tree. A tree without the path ends a run.
+/// Make one [`FileVersion`] of each run of consecutive trees in which a path has the same version. `found` has an item
+/// for each snapshot, and lastly one for the live tree.
 fn group_versions(found: Vec<Option<Metadata>>, snapshots: &[Snapshot]) -> Vec<FileVersion> {
     let mut versions: Vec<FileVersion> = Vec::new();
     let mut previous_version = None;
@@ -402,7 +387,6 @@ fn group_versions(found: Vec<Option<Metadata>>, snapshots: &[Snapshot]) -> Vec<F
         let snapshot = snapshots.get(position).cloned();
         let is_live_tree = position == snapshots.len();
         match versions.last_mut() {
-            // This tree continues the run of the previous tree. A run has the metadata of its newest tree.
             Some(run) if version == previous_version => {
                 run.metadata = metadata;
                 run.snapshots.extend(snapshot);
@@ -415,7 +399,6 @@ fn group_versions(found: Vec<Option<Metadata>>, snapshots: &[Snapshot]) -> Vec<F
     versions
 }
 
-/// Check the name of a snapshot or a schedule.
 pub(super) fn checked_name(name: &str, bytes_max: usize) -> Result<Name> {
     if let Ok(valid) = Name::new(name.as_bytes())
         && name.len() <= bytes_max
@@ -430,7 +413,7 @@ pub(super) fn checked_name(name: &str, bytes_max: usize) -> Result<Name> {
     Err(Error::new(ErrorKind::InvalidInput, why))
 }
 
-/// The name of a snapshot or a schedule as text. The cluster refuses such a name unless it is UTF-8.
+/// The cluster refuses the name of a snapshot or a schedule unless it is UTF-8.
 pub(super) fn text(name: &Name) -> &str {
     str::from_utf8(name.as_bytes()).unwrap_or_default()
 }
@@ -439,7 +422,6 @@ pub(super) fn quoted(name: &str) -> String {
     format!("'{}'", printable(name.as_bytes()))
 }
 
-/// The error for an unknown snapshot or schedule. It refers the user to `keelfs snapshot SUBCOMMAND` for the names.
 fn unknown_name(subcommand: &str) -> Error {
     Error::new(ErrorKind::NotFound, format!("there is none of this name; see `keelfs snapshot {subcommand}`"))
 }

@@ -1,9 +1,8 @@
 //! Changes several files in one step.
 //!
-//! A [`Transaction`] only collects checks and changes by path, such as "if `/stock` has version 41, write `/stock` and
-//! `/sold`". The state machine knows no paths. So [`Client::commit`] looks up the directory of each path, and turns
-//! each [`Condition`] into a [`Check`], and each [`Change`] into a [`Step`]. The proxy uploads the new contents, and
-//! one log entry then makes all changes, or none.
+//! A [`Transaction`] only collects checks and changes by path. The state machine knows no paths, so [`Client::commit`]
+//! looks up the directory of each path. The proxy uploads the new contents, and one log entry then makes all changes,
+//! or none.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -83,7 +82,7 @@ impl Transaction {
         self.change(path, Change::Write { contents: contents.into(), mode, is_ephemeral: false })
     }
 
-    /// Create an ephemeral file, which is removed when the session ends. It replaces a file at the path.
+    /// Create an ephemeral file. It replaces a file at the path.
     pub(super) fn publish(self, path: &Path, contents: Bytes) -> Transaction {
         self.change(path, Change::Write { contents, mode: NewMode::DEFAULT, is_ephemeral: true })
     }
@@ -115,7 +114,6 @@ impl Transaction {
         })
     }
 
-    /// Refuse a transaction that is too large, or whose changes cannot be made in their order. This needs no cluster.
     pub(super) fn validate(&self) -> Result {
         let invalid = |why: String| Err(Error::new(ErrorKind::InvalidInput, why).during("commit", &"the transaction"));
         if self.checks.len().max(self.changes.len()) > TRANSACTION_STEPS_MAX {
@@ -133,17 +131,16 @@ impl Transaction {
         }
     }
 
-    /// Find a changed path that lies below the source or the target of an earlier rename. Returns that path, and the
-    /// source or target.
+    /// Find a changed path below the source or the target of an earlier rename. Returns that path, and the source or
+    /// target.
     ///
-    /// For example, a transaction renames `/new` to `/app`, and then writes `/app/x`. All directories are looked up
-    /// before the first change, so the write would go to the former `/app`, and not to the renamed directory.
+    /// Suppose that a transaction renames `/new` to `/app`, and then writes `/app/x`. All directories are looked up
+    /// before the first change, so the write would go to the former `/app`.
     fn find_change_below_rename(&self) -> Option<(TreePath, TreePath)> {
         // Invalid paths are reported when they are looked up.
         let parse = |path: &Path| TreePath::new(path.as_os_str().as_bytes()).ok();
         let mut renamed: Vec<TreePath> = Vec::new();
         for (path, change) in &self.changes {
-            // The paths that this change names: one, or two for a rename.
             let mut paths = Vec::from_iter(parse(path));
             if let Change::RenameTo(to) = change {
                 paths.extend(parse(to));
@@ -160,12 +157,10 @@ impl Transaction {
         None
     }
 
-    /// The error for a transaction that the cluster has aborted because of the check or change at `position`. Positions
-    /// count the checks first, and then the changes.
+    /// Positions count the checks first, and then the changes.
     fn refused(&self, position: usize, why: Refusal) -> Error {
         let error = match (self.checks.get(position), why) {
             (Some((path, Condition::Version(wanted))), Refusal::VersionMismatch { current: LogIndex(current) }) => {
-                // Version 0 stands for a file that does not exist.
                 let why = match (wanted, current) {
                     (0, _) => format!("exists with version {current}, and version 0 requires that it does not"),
                     (_, 0) => format!("does not exist, and version {wanted} was expected"),
@@ -181,7 +176,6 @@ impl Transaction {
         error.and("nothing was changed").during("commit", &"the transaction")
     }
 
-    /// The error for a refusal that is not a failed check. It names the change, if `position` is that of a change.
     fn refused_change(&self, position: usize, why: Refusal) -> Error {
         let error = Error::from(Failure::from(why.clone())).and("nothing was changed");
         let change = position.checked_sub(self.checks.len()).and_then(|position| self.changes.get(position));
@@ -249,7 +243,7 @@ impl Client {
         let steps = try_join_all(transaction.changes.iter().map(|(path, change)| self.to_step(path, change)));
         let (checks, steps) = tokio::try_join!(checks, steps)?;
 
-        // `Proxy::transact` uploads the contents, and then fills in `spares` and the `pieces` of each `Step::Write`.
+        // `Proxy::transact` fills in `spares`, and the `pieces` of each `Step::Write`.
         let resolved = keelfs_fs::Transaction { checks, steps, spares: Vec::new() };
         let contents = transaction.contents().cloned().collect();
 
@@ -263,14 +257,13 @@ impl Client {
             Err(Failure::Refused(Refusal::Raced)) => {
                 Error::new(ErrorKind::Changed, "others changed its files during each attempt; nothing was changed")
             }
-            // The node's response was unexpected, or unreadable (`Damaged`), so the outcome is unknown.
+            // The node's response was unexpected or unreadable.
             Ok(_) | Err(Failure::Damaged(_)) => Failure::Unknown.into(),
             Err(failure) => self.name_old_nodes(failure.into()).await,
         };
         Err(error.during("commit", &"the transaction"))
     }
 
-    /// Look up the directory of a path, and express the condition as the state machine needs it.
     async fn to_check(&self, path: &Path, condition: Condition) -> Result<Check> {
         let at = self.location(path, "check").await?;
         Ok(match condition {
@@ -279,7 +272,6 @@ impl Client {
         })
     }
 
-    /// As [`Client::to_check`], for a change.
     async fn to_step(&self, path: &Path, change: &Change) -> Result<Step> {
         let at = self.location(path, change.action()).await?;
         Ok(match *change {
@@ -293,7 +285,7 @@ impl Client {
         })
     }
 
-    /// The directory and the name of a path. `action` is only the verb for an error, as in "cannot create /a/b".
+    /// `action` is only the verb for an error.
     async fn location(&self, path: &Path, action: &str) -> Result<Location> {
         TreePath::with(path, action, |path| async move { self.locate(&path).await }).await
     }

@@ -1,6 +1,5 @@
-//! Explains an `Unsupported` error. A cluster gets a new feature only when all its nodes run a release that has it, and
-//! the cluster has then raised the *format* of its state. So the error should name the nodes to upgrade, or say that
-//! the format is *held*: the owner has forbidden the cluster to raise it.
+//! Explains an `Unsupported` error. A cluster gets a new feature only when it has raised its format. So the error names
+//! the nodes to upgrade, or says that the format is held.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind};
@@ -10,18 +9,15 @@ use keelfs_fs::{FORMAT, Ino};
 use keelfs_proxy::ask;
 use std::time::{Duration, Instant};
 
-/// How long the nodes may take to say which formats their releases support.
 const ANSWER_TIME: Duration = Duration::from_secs(3);
 
 impl Client {
-    /// If the error says that the cluster lacks a feature, add which nodes to upgrade.
     pub(super) async fn name_old_nodes(&self, error: Error) -> Error {
         if error.kind() != ErrorKind::Unsupported {
             return error;
         }
         let nodes = self.proxy.nodes();
         let deadline = Instant::now() + ANSWER_TIME;
-        // The roster is the list of all members.
         let Ok(roster) = nodes.roster(deadline).await else { return error.and("all nodes must run this release") };
         let addresses = nodes.addresses(&roster, deadline).await;
 
@@ -30,7 +26,7 @@ impl Client {
                 Some(address) => nodes.format_of(node, *address, deadline).await,
                 None => None,
             };
-            // `FORMAT` is the newest format that this release supports. A node that does not answer may be old too.
+            // A node that does not answer may be old too.
             let may_be_old = format.is_none_or(|format| format < FORMAT);
             may_be_old.then(|| format!("node {node} ({})", entry.member.address))
         });
@@ -40,7 +36,6 @@ impl Client {
             return error.and(&format!("all nodes must run this release: upgrade or start {}", old.join(", ")));
         }
 
-        // All nodes run a new release, so the feature is missing only because the cluster has not raised its format.
         let is_format_held = self.ask(ask::xattr(Ino::ROOT, FORMAT_HOLD_ATTRIBUTE.into())).await.is_ok();
         if is_format_held {
             error.and("the cluster's format is held: see `keelfs status`")

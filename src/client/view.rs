@@ -1,8 +1,7 @@
 //! Reads several files as of one entry of the log.
 //!
-//! Two ordinary reads could see one file from before a transaction, and the other from after it. So the client asks a
-//! node to keep a *view*, a copy of its state that no longer changes, and reads all files from that view. Only that
-//! node has the view. If the node fails, the client begins again with a new view.
+//! Two ordinary reads could see one file from before a transaction, and the other from after it. So the client reads
+//! all files from one view. Only one node has that view. If the node fails, the client begins again with a new view.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -16,13 +15,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The time limit of each request to a view. Only one node has the view, so no other node can answer in its place. This
-/// limit is short, so that the client has time left to begin again with a new view.
+/// The time limit of each request to a view. It is short, so that the client has time left to begin again.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
-/// The pause before the reader asks for a view again. A node keeps only a few views at a time, and refuses more.
+/// A node keeps only a few views at a time, and refuses more.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Ends a view when it is dropped, and so also if the future that reads from the view is dropped.
+/// Ends a view, also if the future that reads from it is dropped.
 struct ViewGuard<'a> {
     client: &'a Client,
     view: Arc<View>,
@@ -45,12 +43,10 @@ impl Client {
         Ok(files.into_iter().map(|(_, contents)| contents).collect())
     }
 
-    /// As [`Client::read_together`], with the metadata of each file. `follows_links` is for `keelfs txn`, which follows
-    /// symbolic links, unlike the library.
+    /// `follows_links` is for `keelfs txn`, which follows symbolic links, unlike the library.
     #[doc(hidden)]
     pub async fn read_with_metadata(&self, paths: &[&Path], follows_links: bool) -> Result<Vec<(Metadata, Contents)>> {
         self.at_one_moment(|client, view| async move {
-            // Each path gets an `async move` block below, which must capture references, and not the two values.
             let client = &client;
             let view = &view;
             let mut files = Vec::new();
@@ -69,7 +65,7 @@ impl Client {
         .await
     }
 
-    /// Read a whole file. This client must [answer from](Client::as_of) the same view.
+    /// This client must [answer from](Client::as_of) the same view.
     async fn read_from_view(&self, view: &View, path: &TreePath, bytes_max: u64) -> Result<(Metadata, Contents)> {
         let file = self.resolve(path).await.map_err(view_error)?;
         check_is_file(&file)?;
@@ -85,10 +81,8 @@ impl Client {
         Ok((Metadata(file), Contents { bytes, version: file.version.0 }))
     }
 
-    /// Run `read` with a new view, and a client that answers from it.
-    ///
-    /// An attempt fails as `Unavailable` if the node has too many views, has lost the view ([`view_error`]), or does
-    /// not answer. Then the next attempt begins with a new view, until this client's timeout has passed.
+    /// Run `read` with a new view, and a client that answers from it. Begin again after `Unavailable`, until this
+    /// client's timeout has passed.
     pub(super) async fn at_one_moment<T, F>(&self, read: impl Fn(Client, Arc<View>) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
@@ -115,8 +109,8 @@ impl Client {
     }
 }
 
-/// The error of a call to a view. A node that no longer has the view refuses with `SessionEnded`. That is reported as
-/// `NoMajority`, whose kind is `Unavailable`, so that [`Client::at_one_moment`] begins again.
+/// A node that no longer has the view refuses with `SessionEnded`. That becomes `Unavailable`, so that
+/// [`Client::at_one_moment`] begins again.
 pub(super) fn view_error(failure: Failure) -> Error {
     match failure {
         Failure::Refused(Refusal::SessionEnded) => Failure::NoMajority.into(),

@@ -1,8 +1,7 @@
-//! Events: what changes at or below a path.
+//! Watches what changes at or below a path.
 //!
-//! Each node keeps the events of the latest log entries in memory. A watcher only remembers a log index. For example,
-//! it asks for the events below `/inbox` after entry 41, and gets those up to entry 45. Its next request names 45. So
-//! any node can answer, and no event is lost or repeated if a node fails.
+//! Each node keeps the events of the latest log entries in memory. A watcher only remembers a log index, and asks for
+//! the events after it. So any node can answer, and no event is lost or repeated if a node fails.
 
 use super::calls::{Client, Pages};
 use super::error::{Error, ErrorKind, Result};
@@ -129,13 +128,11 @@ impl Client {
         self.check_watchable(&path).await?;
         let wire_path = if path.is_root() { Bytes::new() } else { Bytes::copy_from_slice(path.as_bytes()) };
 
-        // Find the entry after which the watcher begins, and the events that it returns before those of later entries.
         let (through, initial) = match start {
             Start::Now => (self.events(&wire_path, None).await?.through, Vec::new()),
             Start::Since(index) => (LogIndex(index), Vec::new()),
             Start::Initial => {
-                // The listing must be the tree as of exactly one entry. So it uses a client that answers from a view:
-                // the state at the index `view.at()`.
+                // The listing must be the tree as of exactly one entry.
                 let path = &path;
                 let list = |client: Client, view: Arc<View>| async move {
                     let events = client.initial_events(path, view.at()).await?;
@@ -169,10 +166,9 @@ impl Client {
         }
     }
 
-    /// Ask a node for the events that follow the entry `after`. With `None`, the answer has no events, and only tells
-    /// the index of the newest entry.
+    /// Without `after`, the answer has no events, and only tells the index of the newest entry.
     async fn events(&self, wire_path: &Bytes, after: Option<LogIndex>) -> Result<Events> {
-        // A request can name a session whose events it does not want. A watcher wants all, and no session has the id 0.
+        // No session has the id 0, so no events are left out.
         let except = SessionId(0);
         match Box::pin(self.proxy.nodes().events(wire_path, after, except, self.deadline())).await {
             Ok(Ok(events)) => Ok(events),
@@ -186,7 +182,6 @@ impl Client {
                 ErrorKind::InvalidInput,
                 format!("the log ends at entry {newest}; is the index of another cluster?"),
             )),
-            // If the cluster is too old to have events, the error names the nodes to upgrade.
             Err(failure) => Err(self.name_old_nodes(failure.into()).await),
         }
     }
@@ -225,7 +220,7 @@ impl Client {
                     stack.push((entry_path, entry.attributes));
                 }
             }
-            // Sort this directory's entries in reverse, because the stack returns its last item first.
+            // The stack returns its last item first.
             stack[first_entry..].sort_by(|(one, _), (other, _)| other.as_bytes().cmp(one.as_bytes()));
         }
         Ok(events)
@@ -249,8 +244,6 @@ impl EventKind {
 }
 
 impl Watcher {
-    /// The event that says that anything at or below `path` may have changed. Such an event has no version, so that is
-    /// 0.
     #[doc(hidden)]
     pub fn rescan(&self, path: &TreePath) -> Event {
         Event { index: self.index(), kind: EventKind::Rescan, path: path.as_ref().into(), version: 0 }
@@ -288,9 +281,8 @@ impl Watcher {
         Ok(events.into_iter().map(|event| self.convert(event)).collect())
     }
 
-    /// Convert an event from a node. Its paths are relative to the watched path, so that path is put in front of them.
     fn convert(&self, event: keelfs_fs::Event) -> Event {
-        // A relative path begins with a slash, or is empty for the watched path itself.
+        // The paths from a node are relative to the watched path. They begin with a slash, or are empty.
         let whole = |relative: &[u8]| match [&self.wire_path, relative].concat() {
             path if path.is_empty() => PathBuf::from("/"),
             path => OsString::from_vec(path).into(),

@@ -20,14 +20,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// When the hidden file of an unfinished upload expires: after a day, in nanoseconds.
+/// The hidden file of an unfinished upload expires after a day.
 const UNFINISHED_NS: u64 = 86_400_000_000_000;
-/// The owner's bits of a mode.
 const OWNERS_BITS: u32 = 0o700;
 /// [`Client::copy`] reads a file of up to this size, and writes it again, which takes one command. For a larger file,
 /// the copy *shares* the data: it gets extents that point to the same bodies. That takes several commands.
 const COPIED_BYTES_MAX: u32 = 64 << 10;
-/// The condition that the file does not exist.
 const EXPECT_MISSING: Expected = Expected::Version(LogIndex(0));
 
 /// The conditions and settings of a write. By default it has no condition, and the file keeps its expiry.
@@ -35,7 +33,6 @@ const EXPECT_MISSING: Expected = Expected::Version(LogIndex(0));
 pub struct WriteOptions {
     version: Option<u64>,
     ttl: Option<Duration>,
-    /// Without a `ttl`, an existing file loses its expiry.
     resets_expiry: bool,
     mode: Option<NewMode>,
     directory: Option<KnownDirectory>,
@@ -82,14 +79,12 @@ impl WriteOptions {
         WriteOptions { mode: Some(mode), ..self }
     }
 
-    /// The directory of the written path, if the caller knows it.
     #[doc(hidden)]
     pub fn directory(self, directory: Option<KnownDirectory>) -> WriteOptions {
         WriteOptions { directory, ..self }
     }
 }
 
-/// The file to replace or create.
 struct WriteTarget {
     location: Location,
     expected: Expected,
@@ -98,7 +93,6 @@ struct WriteTarget {
     mode: u32,
 }
 
-/// The file in which a large content is assembled.
 struct HiddenFile {
     location: Location,
     ino: Ino,
@@ -106,22 +100,20 @@ struct HiddenFile {
 
 type Stream<'a> = &'a mut (dyn AsyncRead + Unpin + Send);
 
-/// Where the new content comes from.
 enum NewContent<'a> {
-    /// From a stream. `first` is what has been read of it. If that fits into one command, it is the whole content.
-    Read { first: Bytes, rest: Stream<'a> },
-    /// From another file in the tree, whose data is shared.
+    /// `first` is what has been read of the stream. If that fits into one command, it is the whole content.
+    Read {
+        first: Bytes,
+        rest: Stream<'a>,
+    },
     Shared(Ino),
 }
 
-/// How [`Client::copy`] gets the content of its source.
 enum CopyMethod {
-    /// The source is small and has been read. Writing it again costs less than sharing.
     WriteAgain(Bytes),
     ShareData,
 }
 
-/// The outcome of one attempt to share the data of a file.
 enum SharedData {
     OneVersion,
     /// The source has changed meanwhile.
@@ -184,7 +176,7 @@ impl Client {
 
     async fn write_stream(&self, path: &Path, rest: Stream<'_>, options: WriteOptions) -> Result<Metadata> {
         let write = |path| async move {
-            // Read one byte more than fits into one command, to find out whether the content is larger.
+            // One byte more shows whether the content is too large for one command.
             let first = read_at_most(rest, PUT_BYTES_MAX + 1).await?;
             self.put(&path, NewContent::Read { first, rest }, options).await
         };
@@ -217,8 +209,7 @@ impl Client {
                 }
             };
             match TreePath::with(to, options.action(), put).await {
-                // This can be about the target, or about a source inode that was replaced since it was found. Try again
-                // only in the second case.
+                // Try again only if this is about a source inode that was replaced since it was found.
                 Err(error) if error.kind() == ErrorKind::NotFound && Instant::now() < deadline => {
                     let source_exists = self.ask(ask::attributes(ino)).await.is_ok();
                     if source_exists {
@@ -230,14 +221,12 @@ impl Client {
         }
     }
 
-    /// Look up a directory for [`WriteOptions::directory`].
     #[doc(hidden)]
     pub async fn known_directory(&self, path: &TreePath) -> Result<KnownDirectory, Failure> {
         let ino = self.resolve(path).await?.ino;
         Ok(KnownDirectory { ino, has_default_acl: self.has_default_acl(ino).await? })
     }
 
-    /// The file to copy, and how to copy it.
     async fn find_source(&self, path: &TreePath) -> Result<(Attributes, CopyMethod)> {
         let file = self.resolve(path).await?;
         check_is_file(&file)?;
@@ -250,15 +239,14 @@ impl Client {
             }
             // The file has grown since the lookup.
             Ok(_) => CopyMethod::ShareData,
-            // The file was replaced since the lookup. Treat it as a large one.
+            // The file was replaced since the lookup.
             Err(error) if error.kind() == ErrorKind::NotFound => CopyMethod::ShareData,
             Err(error) => return Err(error),
         };
         Ok((file, method))
     }
 
-    /// Write a file with one command if its content is small, and otherwise through a hidden file. Both ways give the
-    /// same errors.
+    /// A small content takes one command, and a large one a hidden file. Both ways must give the same errors.
     async fn put(&self, path: &TreePath, source: NewContent<'_>, options: WriteOptions) -> Result<Metadata> {
         let keeps_expiry = options.ttl.is_none() && !options.resets_expiry;
         let expiry = if keeps_expiry { ExpiryChange::Keep } else { expiry(options.ttl)? };
@@ -283,12 +271,11 @@ impl Client {
         };
 
         match written {
-            // The file was expected to be missing, but exists. The caller must get `VersionMismatch` for that.
-            // `put_at_once` converts the error itself, so only a write through a hidden file gets here.
+            // Only a write through a hidden file gets here: `put_at_once` converts this error itself.
             Err(error) if error.kind() == ErrorKind::AlreadyExists && expected == EXPECT_MISSING => {
                 Err(self.version_mismatch_at(path).await?)
             }
-            // The refusal does not say which kind of file is in the way. `check_is_file` gives an error that does.
+            // The refusal does not say which kind of file is in the way.
             Err(error) if error.kind() == ErrorKind::WrongKind => {
                 if let Some(found) = self.find(path).await? {
                     check_is_file(&found)?;
@@ -300,15 +287,13 @@ impl Client {
         }
     }
 
-    /// The error for a file that was expected to be missing. The refusal says only that the file exists, but the caller
-    /// is promised its current version. That is 0 if the file has been removed since.
+    /// The refusal says only that the file exists, but the caller is promised its current version.
     async fn version_mismatch_at(&self, path: &TreePath) -> Result<Error> {
         let current = self.find(path).await?.map_or(LogIndex(0), |file| file.version);
         Ok(Failure::from(Refusal::VersionMismatch { current }).into())
     }
 
-    /// A new file inherits the `default-ttl` of its directory, and the commands that write it cannot decline that. So
-    /// for a `ttl` of zero, remove the expiry afterwards.
+    /// A new file inherits the `default-ttl` of its directory, and the commands that write it cannot decline that.
     async fn clear_inherited_expiry(&self, file: Attributes) -> Result<Attributes, Failure> {
         let end = async {
             match self.seconds_left(file.ino).await? {
@@ -316,17 +301,13 @@ impl Client {
                 None => Ok(()),
             }
         };
-        // Another client may have removed the file since.
         unless_deleted(end.await).map(|()| file)
     }
 
-    /// Write a content that fits into one command.
     async fn put_at_once(&self, to: WriteTarget, content: Bytes) -> Result<Attributes, Failure> {
         let WriteTarget { location, expected, expiry, mode } = to;
 
-        // If many tasks of this client expect the same version of one file, all but one must fail, and each refused
-        // command would cost a log entry. So these writes take turns. A write that has waited for another one first
-        // checks the version with a query, which costs no entry. `_turn` is held until this function returns.
+        // `_turn` is held until this function returns.
         let mut _turn = None;
         if let Expected::Version(version @ LogIndex(1..)) = expected {
             let turn = self.queues.wait_for_turn(&location).await;
@@ -346,17 +327,16 @@ impl Client {
                 written => return written,
             }
 
-            // The file was expected to be missing, but exists. Find its version for the error.
+            // The error needs the version of the file that exists.
             match self.ask(ask::lookup(parent, name.clone())).await {
-                // It was removed meanwhile, so there is no version to report. Try the write again.
+                // The file was removed meanwhile, so try the write again.
                 Err(Failure::Refused(Refusal::NoSuchName)) if Instant::now() < deadline => {}
                 found => return Err(Refusal::VersionMismatch { current: found?.version }.into()),
             }
         }
     }
 
-    /// Fail if a query shows that the file has another version than `expected`. Otherwise succeed, even if the query
-    /// fails: the write's command compares the version again.
+    /// A failed query is ignored, because the write's command compares the version again.
     async fn refuse_outdated(&self, location: &Location, expected: LogIndex) -> Result<(), Failure> {
         match self.ask(ask::lookup(location.parent, location.name.clone())).await {
             Ok(file) if file.kind == FileKind::File && file.version != expected => {
@@ -381,7 +361,6 @@ async fn read_at_most(stream: Stream<'_>, limit: usize) -> Result<Bytes> {
     Ok(piece.into())
 }
 
-/// Write a hidden file, and give its content to the target.
 async fn put_through_hidden_file(client: &Client, to: &WriteTarget, source: NewContent<'_>) -> Result<Attributes> {
     let parent = to.location.parent;
     let name = hidden_name()?;
@@ -393,8 +372,7 @@ async fn put_through_hidden_file(client: &Client, to: &WriteTarget, source: NewC
         name: name.clone(),
         expected: EXPECT_MISSING,
         expiry: ExpiryChange::After { ns: UNFINISHED_NS },
-        // The upload must not show the content to users who may not read the target. So if the target exists, only the
-        // hidden file's owner gets access. Otherwise the hidden file has the mode that the target will have.
+        // The upload must not show the content to users who may not read the target.
         mode: old.as_ref().map_or(to.mode, |file| file.mode & OWNERS_BITS),
         length: 0,
     };
@@ -403,14 +381,12 @@ async fn put_through_hidden_file(client: &Client, to: &WriteTarget, source: NewC
 
     let result = fill_and_put(client, &hidden, source, to).await;
     if result.is_err() {
-        // Remove the hidden file, but report the failure of the write, and not that of the removal. A hidden file that
-        // stays will expire.
+        // A hidden file that stays will expire.
         let _ = client.run(Command::Unlink { parent, name: hidden.location.name, expected: Some(ino) }).await;
     }
     result
 }
 
-/// Fill the hidden file, and give its content to the target.
 async fn fill_and_put(
     client: &Client,
     hidden: &HiddenFile,
@@ -432,7 +408,6 @@ async fn fill_and_put(
     Ok(client.execute(put, Bytes::new()).await?)
 }
 
-/// A unique hidden name that no user would choose.
 pub fn hidden_name() -> Result<Name> {
     let name = format!(".keelfs-write-{}", uuid::Uuid::new_v4().simple());
     Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))
@@ -485,7 +460,6 @@ async fn share_once(client: &Client, to: Ino, from: Ino) -> Result<SharedData, F
     }
 }
 
-/// Write `first`, and then the rest of the stream, into an empty file.
 async fn upload(client: &Client, ino: Ino, first: Bytes, rest: Stream<'_>) -> Result {
     let mut offset = 0;
     let mut unsent = first;
@@ -501,7 +475,7 @@ async fn upload(client: &Client, ino: Ino, first: Bytes, rest: Stream<'_>) -> Re
     Ok(())
 }
 
-/// The regular file that has the target's name, if any. Other kinds are refused, as by [`Command::Put`].
+/// Kinds other than a regular file are refused, as by [`Command::Put`].
 async fn current_file(client: &Client, to: &WriteTarget) -> Result<Option<Attributes>, Failure> {
     // The lookup does not use the path, because the directory may have been renamed.
     match client.ask(ask::lookup(to.location.parent, to.location.name.clone())).await {

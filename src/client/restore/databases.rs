@@ -1,13 +1,12 @@
-//! Finds the running databases in and above the *target* of a restore, which is the path that the restore replaces.
+//! Finds the running databases in and above the target of a restore.
 //!
-//! Suppose that a restore replaces the directory of a running PostgreSQL. The server opens its files by name, so it
-//! writes its cached pages into the restored files, at the latest when it shuts down. That damages the restored
-//! database, so the restore is refused.
+//! A running PostgreSQL opens its files by name, so it would write its cached pages into the restored files, and damage
+//! them. So the restore is refused.
 //!
 //! Asking the mounts for their open files would not reveal such a server, because an idle PostgreSQL may have no file
-//! of its directory open. But each server of this kind keeps a second server out of its directory, with a lock or a pid
-//! file, and this module looks for those. That needs only ordinary queries, so it also works with a scoped certificate,
-//! and with mounts of all releases.
+//! of its directory open. But each such server keeps a second server out of its directory with a lock or a pid file.
+//! Looking for those needs only ordinary queries, so it also works with a scoped certificate, and with mounts of all
+//! releases.
 
 use super::journals::JOURNAL_SUFFIXES;
 use crate::{Client, Error, Result, TreePath};
@@ -17,8 +16,7 @@ use std::collections::BTreeMap;
 
 /// PostgreSQL creates this file when it starts, and removes it when it shuts down.
 const PID_FILE: &str = "postmaster.pid";
-/// Pairs of names: a file that a server locks, and a name in the same directory that confirms that the directory
-/// belongs to that server.
+/// A file that a server locks, and a name beside it that confirms that the directory belongs to that server.
 const LOCK_FILES: [[&str; 2]; 5] = [
     // MySQL and MariaDB
     ["ibdata1", "mysql"],
@@ -37,28 +35,26 @@ const UNLOCKED_NAMES: [&str; 3] = ["wal", "appendonlydir", "dump.rdb"];
 /// Files with these endings hold settings. A server only reads them, so they may be restored while it runs.
 const SETTINGS_ENDINGS: [&str; 2] = [".conf", ".cnf"];
 
-/// Entries of one directory, by name.
 type Entries = BTreeMap<Vec<u8>, Attributes>;
 
-/// The databases in a target, and around it.
 #[derive(Default)]
 pub struct Databases {
-    /// For each database that runs: a sentence for the user with the evidence, such as the locked file.
+    /// For each database that runs: the evidence, as a sentence for the user.
     pub running: Vec<String>,
     /// The directories that look like those of databases, but show no sign of whether the database runs.
     pub doubtful: Vec<TreePath>,
 }
 
 impl Databases {
-    /// Find the databases in and above the target. This lists all directories below the target. If the target does not
-    /// exist, the restore replaces nothing, and the result is empty.
+    /// This lists all directories below the target. If the target does not exist, the restore replaces nothing, and the
+    /// result is empty.
     pub async fn at(client: &Client, target: &TreePath) -> Result<Databases> {
         let mut databases = Databases::default();
         let failed = |failure| Error::call("look for databases in", target, &failure);
         let Some(top) = client.find(target).await.map_err(failed)? else { return Ok(databases) };
         databases.look_above(client, target).await.map_err(failed)?;
-        // Of the doubtful directories above the target, only the target's parent counts. Otherwise one name such as
-        // `wal` in the root would make every restore doubtful.
+        // Only the target's parent counts. Otherwise one name such as `wal` in the root would make every restore
+        // doubtful.
         let parent = target.split().map(|(parent, _)| parent);
         databases.doubtful.retain(|directory| Some(directory) == parent.as_ref());
         if top.kind == FileKind::Directory {
@@ -67,7 +63,7 @@ impl Databases {
         Ok(databases)
     }
 
-    /// Fail if a database runs. `force` is the name of the option that skips this check, for the advice in the error.
+    /// Fail if a database runs. `force` is the name of the option that skips this check.
     pub fn check(&self, target: &TreePath, force: &str) -> Result {
         let Some(evidence) = self.running.first() else { return Ok(()) };
         let others = match self.running.len() - 1 {
@@ -81,17 +77,16 @@ impl Databases {
         Err(Error::other(why).during("restore", target))
     }
 
-    /// Examine each directory above the target, because the target may be a part of a database. These directories are
-    /// not listed. Instead, the names that show a running server are looked up: [`LOCK_FILES`] and [`PID_FILE`].
-    /// Nothing is examined if the target is a file of settings, which may be restored while its server runs.
+    /// The target may be a part of a database. The directories above it are not listed: only the names that show a
+    /// running server are looked up.
     async fn look_above(&mut self, client: &Client, target: &TreePath) -> Result<(), Failure> {
         if SETTINGS_ENDINGS.iter().any(|ending| target.as_bytes().ends_with(ending.as_bytes())) {
             return Ok(());
         }
         let Some((_, own_name)) = target.split() else { return Ok(()) };
 
-        // The target may itself be a database in one file, as with SQLite. So its name and those of its journals are
-        // looked up too, but only in its parent: the first round of the loop takes them out of `target_names`.
+        // The target may itself be a database in one file, as with SQLite. These names are looked up only in its
+        // parent.
         let mut target_names = vec![own_name.to_vec()];
         target_names.extend(JOURNAL_SUFFIXES.map(|suffix| [own_name, suffix.as_bytes()].concat()));
         let mut at = target.clone();
@@ -106,8 +101,6 @@ impl Databases {
         Ok(())
     }
 
-    /// Examine the target, whose inode is `top`, and all directories below it. The hidden directories in which restores
-    /// build their trees are skipped.
     async fn look_below(&mut self, client: &Client, target: &TreePath, top: Ino) -> Result<(), Failure> {
         let mut unvisited = vec![(target.clone(), top)];
         while let Some((directory, ino)) = unvisited.pop() {
@@ -128,7 +121,6 @@ impl Databases {
         Ok(())
     }
 
-    /// Add this directory to `running` or to `doubtful` if its entries show a database.
     async fn examine(&mut self, client: &Client, directory: &TreePath, entries: &Entries) -> Result<(), Failure> {
         for (name, file) in entries {
             if file.kind != FileKind::File || !is_database_file(name, entries) {
@@ -141,10 +133,9 @@ impl Databases {
         }
 
         let pid_file = entries.get(PID_FILE.as_bytes());
-        // A backup of a running server contains its pid file, so an earlier restore may have created this one. Such a
-        // file shows that the directory is that of a database, but not whether the database runs. Its times reveal it:
-        // a restored file is born (`btime`) during the restore, but gets the older modification time from the backup.
-        // A server writes its pid file only after creating it.
+        // A backup of a running server contains its pid file, so an earlier restore may have created this one. A
+        // restored file is born during the restore, but gets the older modification time from the backup. A server
+        // writes its pid file only after creating it.
         let is_pid_file_of_server = pid_file.is_some_and(|file| file.mtime >= file.btime);
         if is_pid_file_of_server {
             self.running
@@ -156,7 +147,6 @@ impl Databases {
     }
 }
 
-/// The entries that a directory has among these names.
 async fn look_up(client: &Client, directory: &TreePath, names: Vec<Vec<u8>>) -> Result<Entries, Failure> {
     let mut entries = Entries::new();
     for name in names {
@@ -172,8 +162,8 @@ async fn look_up(client: &Client, directory: &TreePath, names: Vec<Vec<u8>>) -> 
     Ok(entries)
 }
 
-/// Whether a database would lock the file with this name, judging by the name and the other `entries` of its directory.
-/// SQLite, for example, allows any name, but a journal such as `app-wal` shows that `app` is a database.
+/// Whether a database would lock the file with this name. SQLite allows any name, but a journal such as `app-wal` shows
+/// that `app` is a database.
 fn is_database_file(name: &[u8], entries: &Entries) -> bool {
     let has_journal = JOURNAL_SUFFIXES.iter().any(|suffix| entries.contains_key(&[name, suffix.as_bytes()].concat()));
     let is_lock_file =
@@ -181,11 +171,8 @@ fn is_database_file(name: &[u8], entries: &Entries) -> bool {
     has_journal || is_lock_file || LOCKED_ENDINGS.iter().any(|ending| name.ends_with(ending.as_bytes()))
 }
 
-/// Whether any program has a lock on the file, with `fcntl` or with `flock`.
 pub(super) async fn has_lock(client: &Client, file: Ino) -> Result<bool, Failure> {
-    // Ask what would conflict with an exclusive lock on the whole file, once for each of the two kinds of locks. The
-    // query names who asks, by a session and an owner within it, and ignores that owner's own locks. No client has the
-    // session 0, so no lock is ignored.
+    // The query ignores the locks of the owner who asks. No client has the session 0, so no lock is ignored.
     let no_session = SessionId(0);
     let whole = LockRange { start: 0, end: u64::MAX };
     for owner in [LockOwner::Posix(0), LockOwner::Flock(0)] {

@@ -1,8 +1,5 @@
-//! Compares a tree that is to be restored with the live tree, path by path.
-//!
-//! A restore with `--dry-run` prints the resulting [effects](Effect). For example, in the restore of a snapshot, a file
-//! that was deleted after the snapshot would appear, one that was edited would change, and one that was created would
-//! disappear.
+//! Compares a tree that is to be restored with the live tree, path by path. `--dry-run` prints the resulting
+//! [effects](Effect).
 
 use crate::calls::DIRECTORIES_AT_ONCE;
 use crate::{Client, Result, TreePath};
@@ -11,8 +8,8 @@ use keelfs_fs::{Attributes, DirectoryEntry, FileKind, Ino, Refusal};
 use keelfs_proxy::Failure;
 use std::collections::{BTreeMap, HashMap};
 
-/// A value for each name of a tree, by its path from the tree's top, such as `a/b`. The top itself has the empty path.
-/// The paths are sorted, so each directory comes before its entries.
+/// A value for each name of a tree, by its path from the tree's *top*, such as `a/b`. The top itself has the empty
+/// path. Each directory comes before its entries.
 pub type PathMap<T> = BTreeMap<Vec<u8>, T>;
 
 /// What a restore does at one path.
@@ -30,36 +27,30 @@ pub enum EffectKind {
     Disappear,
 }
 
-/// A name in the tree that is to be restored.
 pub struct RestoredName {
     pub kind: FileKind,
     /// The live tree has an equal file at this path.
     pub is_unchanged: bool,
 }
 
-/// Finds out whether a file of a snapshot equals the live file at its path.
+/// Finds out whether a file of a snapshot equals the live file at its path. It does in two cases:
 ///
-/// The two files are equal in two cases:
-///
-/// * They are the same inode, and no entry has changed that inode since the snapshot. Their attributes show that.
-/// * The live file is an equal copy with another inode number, as an earlier restore makes it. To detect that, a node
-///   lists the inodes that differ between the two trees, each with a *fingerprint*: a hash that is the same for a file
-///   and its copy.
+/// * They are the same inode, and no entry has changed that inode since the snapshot.
+/// * The live file is a copy with the same fingerprint, as an earlier restore makes it.
 #[derive(Default)]
 pub struct ChangeDetector {
-    // Both maps are by the path from the top of the compared trees, and have only the inodes that the node has listed.
+    // Both maps are by path, and have only the inodes that differ between the two trees.
     old_fingerprints: HashMap<Vec<u8>, u128>,
     live_fingerprints: HashMap<Vec<u8>, u128>,
 }
 
 impl ChangeDetector {
-    /// Compare the tree at `old`, which is in a snapshot, with that at `live`. The work grows with all changes of the
-    /// cluster since the snapshot.
+    /// The work grows with all changes of the cluster since the snapshot.
     pub async fn of(client: &Client, old: &Attributes, live: Option<&Attributes>) -> Result<ChangeDetector> {
         let mut detector = ChangeDetector::default();
         let Some(live) = live else { return Ok(detector) };
         for name in client.differing(old.ino, live.ino).await? {
-            // The node's paths have a slash before each name, so only the empty path of the top has none to strip.
+            // Only the empty path of the top has no slash to strip.
             let path = name.path.strip_prefix(b"/").unwrap_or_default();
             let fingerprints =
                 if name.is_new { &mut detector.live_fingerprints } else { &mut detector.old_fingerprints };
@@ -68,10 +59,7 @@ impl ChangeDetector {
         Ok(detector)
     }
 
-    /// Whether the file `old` of the snapshot equals the file `live`. Both are at `path` in their trees.
     pub fn is_unchanged(&self, path: &[u8], old: &Attributes, live: &Attributes) -> bool {
-        // `Ino::live` gives the number that an inode of a snapshot has in the live tree. `change` is the index of the
-        // last log entry that has changed the inode.
         let is_untouched = old.ino.live() == live.ino && old.change == live.change;
         let old_fingerprint = self.old_fingerprints.get(path);
         let is_equal_copy = old_fingerprint.is_some() && old_fingerprint == self.live_fingerprints.get(path);
@@ -79,8 +67,7 @@ impl ChangeDetector {
     }
 }
 
-/// All names at and below the inode `top`, which may be live or in a snapshot. If `top` is `None`, because nothing
-/// exists at its path, the result is empty.
+/// All names at and below the inode `top`, which may be live or in a snapshot.
 pub async fn list(client: &Client, top: Option<Attributes>) -> Result<PathMap<Attributes>, Failure> {
     let mut tree = PathMap::new();
     let Some(top) = top else { return Ok(tree) };
@@ -103,12 +90,10 @@ async fn entries_of(client: &Client, path: Vec<u8>, directory: Ino) -> Result<Ve
     }
 }
 
-/// The parent of a path in a [`PathMap`]. `None` for the top.
 pub fn parent_of(path: &[u8]) -> Option<&[u8]> {
     if path.is_empty() {
         return None;
     }
-    // A path without a slash is directly in the top, whose path is empty.
     let end = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
     Some(&path[..end])
 }
@@ -126,7 +111,6 @@ pub fn of_replacement(top: &TreePath, live: &PathMap<Attributes>, restored: &Pat
     effects.into_values().collect()
 }
 
-/// The path of an entry of this directory. The top directory has the empty path.
 pub fn join(directory: &[u8], entry: &DirectoryEntry) -> Vec<u8> {
     let slash: &[u8] = if directory.is_empty() { b"" } else { b"/" };
     [directory, slash, entry.name.as_bytes()].concat()

@@ -1,16 +1,12 @@
 //! Keeps a restore from mixing a database and a journal of different ages. Journals are recognized by their names.
 //!
 //! For example, a snapshot has `app.db` and `app.db-wal`. SQLite has since merged that journal into the database, and
-//! deleted it. If a restore of the missing files brought the journal back, SQLite would apply it to the newer database.
-//! An old database beside a newer journal is as bad. In both cases, commits are lost or pages of different ages are
-//! mixed, and the database reports no error.
+//! deleted it. If a restore brought the journal back, SQLite would apply it to the newer database. An old database
+//! beside a newer journal is as bad. In both cases, commits are lost or pages of different ages are mixed, and the
+//! database reports no error.
 //!
 //! Some databases are one file, with the journal beside it. Others are a directory, in which the journal has a fixed
-//! name. A second fixed name, the *marker*, shows that such a database still exists. For example, PostgreSQL's journal
-//! is `pg_wal`, and its marker is the file `PG_VERSION` beside it.
-//!
-//! The journal directories `wal` and `appendonlydir` have no such name beside them, and are their own markers. That is
-//! only a guess, because an ordinary directory may be called `wal` too.
+//! name. A second fixed name, the *marker*, shows that such a database still exists.
 
 use crate::{Client, TreePath};
 use keelfs_fs::{Attributes, FileKind, LogIndex};
@@ -27,11 +23,11 @@ const INDEX_SUFFIX: &str = "-shm";
 pub enum JournalNames {
     /// Also `wal` and `appendonlydir`, which are their own markers, and may be ordinary directories.
     All,
-    /// Only the names whose marker is another name, which proves that they belong to a database.
+    /// Only the names whose marker is another name.
     Certain,
 }
 
-/// Which journals of a database file count as a conflict: all, or only those written after a log entry.
+/// Which journals of a database file count as a conflict.
 #[derive(Clone, Copy)]
 pub enum JournalAge {
     Any,
@@ -48,19 +44,16 @@ impl JournalAge {
     }
 }
 
-/// The name that shows that a database exists, for the databases that are directories.
 enum Marker {
-    /// This name, in the same directory as the journal.
     Beside(&'static str),
-    /// The journal directory itself. The database deletes old files in that directory, so none of them may be restored
-    /// while the directory exists.
+    /// The database deletes old files in its journal directory, so none of them may be restored while that directory
+    /// exists.
     JournalItself,
 }
 
 /// Looks for databases and journals in one tree, and caches what it has looked up.
 pub struct Journals<'a> {
     client: &'a Client,
-    /// What is at each path that is known so far. `None`: nothing is there.
     found: HashMap<Vec<u8>, Option<Attributes>>,
     /// A directory whose names are all in `found`, at any depth. A path below it that `found` lacks does not exist.
     listed: Option<TreePath>,
@@ -71,7 +64,7 @@ impl<'a> Journals<'a> {
         Journals { client, found: HashMap::new(), listed: None }
     }
 
-    /// As [`Journals::new`], for a caller that has listed all `names` below `top`. These paths then need no requests.
+    /// For a caller that has listed all `names` below `top`. These paths then need no requests.
     pub fn knowing<'t>(
         client: &'a Client,
         top: &TreePath,
@@ -81,8 +74,7 @@ impl<'a> Journals<'a> {
         Journals { client, found, listed: Some(top.clone()) }
     }
 
-    /// Assume from now on that this file is at this path. So later checks can take a file into account that the restore
-    /// has yet to put there.
+    /// Let later checks take a file into account that the restore has yet to put there.
     pub fn assume(&mut self, path: &TreePath, file: Attributes) {
         self.found.insert(path.as_bytes().into(), Some(file));
     }
@@ -102,11 +94,9 @@ impl<'a> Journals<'a> {
         }
     }
 
-    /// As [`Journals::conflict`], only for the databases that are one file. The restored file must be neither the
-    /// journal of a database that exists, nor a database that has a journal of this `age`.
+    /// For the databases that are one file.
     pub async fn conflict_of_file(&mut self, path: &TreePath, age: JournalAge) -> Result<Option<String>, Failure> {
         let Some((directory, name)) = path.split() else { return Ok(None) };
-        // If the name ends like that of a journal, the rest of it would be the name of the database.
         let database_names =
             JOURNAL_SUFFIXES.iter().chain([&INDEX_SUFFIX]).filter_map(|suffix| name.strip_suffix(suffix.as_bytes()));
         for database in database_names.map(|name| directory.join(name)) {
@@ -114,12 +104,10 @@ impl<'a> Journals<'a> {
                 return Ok(Some(format!("it is a journal of the database {database}, which still exists")));
             }
         }
-        // The file may also be a database itself.
         let journal = self.journal_of(path, age).await?;
         Ok(journal.map(|journal| format!("it is a database, and its newer journal {journal} still exists")))
     }
 
-    /// The path of a journal of this database file, if that journal is not empty and has this `age`.
     pub async fn journal_of(&mut self, database: &TreePath, age: JournalAge) -> Result<Option<TreePath>, Failure> {
         let Some((directory, name)) = database.split() else { return Ok(None) };
         for journal in JOURNAL_SUFFIXES.map(|suffix| directory.join(&[name, suffix.as_bytes()].concat())) {
@@ -130,8 +118,7 @@ impl<'a> Journals<'a> {
         Ok(None)
     }
 
-    /// As [`Journals::conflict`], only for the databases that are directories. The path must not be the journal of such
-    /// a database, nor lie below that journal, while the database exists.
+    /// For the databases that are directories.
     async fn conflict_of_directory(&mut self, path: &TreePath, names: JournalNames) -> Result<Option<String>, Failure> {
         let mut at = path.clone();
         while let Some((directory, name)) = at.split() {
@@ -154,12 +141,10 @@ impl<'a> Journals<'a> {
         Ok(self.find(path).await?.is_some())
     }
 
-    /// The regular file at this path, if there is one.
     async fn file(&mut self, path: &TreePath) -> Result<Option<Attributes>, Failure> {
         Ok(self.find(path).await?.filter(|found| found.kind == FileKind::File))
     }
 
-    /// What is at this path, from the cache if possible. `None`: nothing is there.
     async fn find(&mut self, path: &TreePath) -> Result<Option<Attributes>, Failure> {
         if let Some(cached) = self.found.get(path.as_bytes()) {
             return Ok(*cached);
@@ -179,7 +164,6 @@ impl<'a> Journals<'a> {
     }
 }
 
-/// The marker of the database, if this is the name of a journal in a database's directory.
 fn marker_of_journal(name: &str) -> Option<Marker> {
     let is_numbered_log = name.strip_suffix(".log").is_some_and(|number| number.parse::<u64>().is_ok());
     match name {

@@ -1,14 +1,11 @@
-//! Chooses the names of a snapshot that a restore with `--missing` brings back.
+//! Chooses the *missing* names, which a restore with `--missing` brings back: those that the snapshot has and the
+//! target lacks.
 //!
-//! For example, a user has deleted `photos/a.jpg` after the snapshot, and has edited `photos/b.jpg`. If the user
-//! restores `photos`, then `a.jpg` comes back, and `b.jpg` stays as it is. There are three special cases:
+//! There are three special cases:
 //!
 //! * A name cannot come back if its directory has been replaced with a file.
-//! * A name is left out if it would put a database and its [journal](super::journals) together at different ages, such
-//!   as an old `app.db-wal` beside a newer `app.db`. That would damage the database.
+//! * A name is left out if it would put a database and its [journal](super::journals) together at different ages.
 //! * A hard link whose file still exists under another name becomes a link to that file again, and not a copy.
-//!
-//! The *target* is the place in the live tree to which the names are restored. A *source* is an inode in the snapshot.
 
 use super::effects::{ChangeDetector, PathMap, list, parent_of};
 use super::journals::{JournalAge, JournalNames, Journals};
@@ -17,21 +14,18 @@ use keelfs_fs::{Attributes, FileKind, Ino, LogIndex, Refusal};
 use keelfs_proxy::{Failure, ask};
 use std::collections::HashMap;
 
-/// What a restore of the missing names does.
 #[derive(Default)]
 pub struct Missing {
     /// The names that come back, by their paths from the target, each with its source.
     pub restored: PathMap<Attributes>,
     /// Missing names that would damage a database, and why.
     pub left_out: Vec<(TreePath, String)>,
-    /// Whether the target will hold old and new files side by side: some names come back, and others have been created
-    /// or changed since the snapshot. The user is warned of that.
+    /// Whether some names come back, and others have been created or changed since the snapshot.
     pub is_mixed: bool,
     /// For each source whose names come back as hard links instead of copies: the live file to which they are linked.
     pub links: HashMap<Ino, Ino>,
 }
 
-/// The place in the live tree to which the names are restored.
 pub struct Target<'a> {
     pub client: &'a Client,
     pub path: &'a TreePath,
@@ -40,13 +34,11 @@ pub struct Target<'a> {
     pub destination: Destination,
 }
 
-/// How the target's path relates to the path that the restored tree has in the snapshot.
 #[derive(Clone, Copy)]
 pub enum Destination {
-    /// It is the same path. The live files there descend from those in the snapshot, whose log index tells which of
-    /// them have changed since.
+    /// The live files descend from those in the snapshot, whose log index tells which of them have changed since.
     FormerPath { snapshot: LogIndex },
-    /// The live files there have no history in common with the sources.
+    /// The live files have no history in common with the sources.
     OtherPath,
 }
 
@@ -66,7 +58,7 @@ impl Destination {
 }
 
 impl Missing {
-    /// Choose the names that come back. `old` has all names of the snapshot's tree, by their paths from its top.
+    /// `old` has all names of the snapshot's tree.
     pub async fn of(old: &PathMap<Attributes>, target: Target<'_>) -> Result<Missing> {
         let live = list(target.client, target.found).await?;
         let mut journals = Journals::knowing(target.client, target.path, live.iter());
@@ -76,20 +68,16 @@ impl Missing {
             return Ok(missing);
         }
 
-        // Compare each live file with the source at its path. An unchanged file can get its missing hard links back.
-        // Any other file makes the result a mix of old and new.
         let Some(old_top) = old.get(&b""[..]) else { return Ok(missing) };
         let detector = ChangeDetector::of(target.client, old_top, target.found.as_ref()).await?;
         for (path, found) in &live {
             match old.get(path).filter(|source| detector.is_unchanged(path, source, found)) {
                 Some(source) => missing.link_to_unchanged(source, found, target.destination),
-                // The live file is new, or has changed.
                 None => missing.is_mixed = true,
             }
         }
 
         // The loop above finds a file to link to only if the file is unchanged, and still has a name in the target.
-        // Look for the other files by their inode numbers.
         if let Destination::FormerPath { snapshot } = target.destination {
             let newer = missing.link_to_originals(target.client, snapshot).await?;
             missing.leave_out_conflicts_with(&newer, journals, target.path, snapshot).await?;
@@ -97,7 +85,6 @@ impl Missing {
         Ok(missing)
     }
 
-    /// Add each name that the `live` tree lacks to `restored`, or to `left_out` if it would damage a database.
     async fn choose_names(
         &mut self,
         old: &PathMap<Attributes>,
@@ -122,26 +109,25 @@ impl Missing {
         Ok(())
     }
 
-    /// Let the missing names of `source` become hard links to the live file `unchanged`. That file is the same inode,
-    /// or an equal copy that has taken its place. Does nothing in a restore to another path, where an equal file is
-    /// unrelated to the source.
+    /// `unchanged` is the same inode as `source`, or an equal copy that has taken its place. In a restore to another
+    /// path, an equal file is unrelated to the source.
     fn link_to_unchanged(&mut self, source: &Attributes, unchanged: &Attributes, destination: Destination) {
         if has_links(source) && destination.is_former_path() {
             self.links.insert(source.ino, unchanged.ino);
         }
     }
 
-    /// Whether the parent of this path is a directory after the restore. The top has no parent, and needs none.
+    /// Whether the parent of this path is a directory after the restore.
     fn has_directory_for(&self, path: &[u8], live: &PathMap<Attributes>) -> bool {
         let Some(parent) = parent_of(path) else { return true };
         let found = live.get(parent).or(self.restored.get(parent));
         found.is_some_and(|found| found.kind == FileKind::Directory)
     }
 
-    /// For each restored source with hard links, look for its *original*: the same inode in the live tree. If the
-    /// original still has a name, even outside the target, add it to `links`.
+    /// Link each restored source with hard links to its *original*, the same inode in the live tree, if that still has
+    /// a name anywhere.
     ///
-    /// Returns the added originals whose content has changed since the snapshot, by the inodes of their sources.
+    /// Returns the linked originals whose content has changed since the snapshot, by the inodes of their sources.
     async fn link_to_originals(
         &mut self,
         client: &Client,
@@ -152,7 +138,6 @@ impl Missing {
             if self.links.contains_key(&source.ino) {
                 continue;
             }
-            // An inode has another number in a snapshot. `Ino::live` gives its number in the live tree.
             match client.ask(ask::attributes(source.ino.live())).await {
                 Ok(original) if original.nlink > 0 => {
                     self.links.insert(source.ino, original.ino);
@@ -168,11 +153,9 @@ impl Missing {
         Ok(newer)
     }
 
-    /// Leave out the copies that conflict with the `newer` files, which [`Missing::link_to_originals`] has returned.
-    ///
-    /// Suppose that `app.db` and `app.db-wal` are both missing from the target. [`Missing::of`] then sees no conflict,
-    /// and lets both come back. But if `app.db` comes back as a link to a file that has changed since the snapshot, the
-    /// old copy of its journal would damage it. So the copies are checked again, as if the links existed already.
+    /// Suppose that `app.db` and `app.db-wal` are both missing, so that both may come back. If `app.db` comes back as a
+    /// link to a `newer` file, the old copy of its journal would damage it. So the copies are checked again, as if the
+    /// links existed already.
     async fn leave_out_conflicts_with(
         &mut self,
         newer: &HashMap<Ino, Attributes>,
@@ -183,8 +166,7 @@ impl Missing {
         if newer.is_empty() {
             return Ok(());
         }
-        // At least one name comes back as a link to new content. Unless that is the only name that comes back, the
-        // result counts as a mix of old and new files.
+        // At least one name comes back as a link to new content.
         self.is_mixed |= self.restored.len() > 1;
 
         let mut copies = Vec::new();
@@ -203,10 +185,9 @@ impl Missing {
         Ok(())
     }
 
-    /// Find a directory whose quota has no room for the names that come back at the target `top`. `None`: there is no
-    /// such directory, or the quotas cannot be read.
+    /// Find a directory whose quota has no room for the names that come back at `top`. `None` also if the quotas cannot
+    /// be read.
     pub async fn full_quota(&self, client: &Client, top: &TreePath) -> Option<TreePath> {
-        // The quotas are listed in pages, by inode number. An empty page ends the list.
         let mut after = Ino(0);
         loop {
             let page = client.ask(ask::quotas(Ino::ROOT, after, u32::MAX)).await.ok()?;
@@ -223,7 +204,6 @@ impl Missing {
         }
     }
 
-    /// What the names that come back at the target `top` add at and below `directory`.
     fn added_below(&self, directory: &TreePath, top: &TreePath) -> Added {
         let mut added = Added { files: 0, bytes: 0 };
         for (path, file) in &self.restored {
@@ -236,18 +216,16 @@ impl Missing {
     }
 }
 
-/// What a restore adds to the usage of a quota.
 struct Added {
     files: u64,
     bytes: u64,
 }
 
-/// Whether an addition does not fit into a limit. Adding nothing always fits, even if the limit is already exceeded.
+/// Adding nothing always fits, even if the limit is already exceeded.
 fn exceeds(limit: Option<u64>, used: u64, added: u64) -> bool {
     added > 0 && limit.is_some_and(|limit| used + added > limit)
 }
 
-/// Whether this is a file with several names.
 fn has_links(file: &Attributes) -> bool {
     file.kind != FileKind::Directory && file.nlink > 1
 }

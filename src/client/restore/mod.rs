@@ -1,9 +1,10 @@
 //! Loads archives and snapshots into the tree.
 //!
-//! A restore takes many commands, and may fail after hours, for example when the checksum at the end of an archive is
-//! wrong. Programs must never see a part of its result. So a restore of `/app` has these steps:
+//! The *target* of a restore is the path in the live tree that gets the restored files. A restore takes many commands,
+//! and may fail after hours, for example when the checksum at the end of an archive is wrong. Programs must never see a
+//! part of its result. So a restore has these steps:
 //!
-//! 1. [`Plan`] looks at `/app`, the *target* of the restore, and changes nothing.
+//! 1. [`Plan`] looks at the target, and changes nothing.
 //! 2. [`Staging`] creates a hidden directory, `.keelfs-restore-…`.
 //! 3. [`Upload`] creates the whole tree below the hidden directory.
 //! 4. [`Staging`] makes the tree visible with one log entry, and deletes what it has replaced.
@@ -15,14 +16,13 @@
 //! | `steps` | the commands that create one inode |
 //! | `tasks`, `upload` | runs these commands for many inodes at a time, in a valid order |
 //! | `staging` | the hidden directory, and how it becomes visible |
-//! | `snapshot` | the restore from a snapshot, whose data is shared instead of uploaded |
+//! | `snapshot` | the restore from a snapshot |
 //! | `effects`, `preview` | what the restore of a snapshot or of archives would change |
-//! | `missing` | which names of a snapshot a restore with `--missing` brings back |
-//! | `journals` | which names must not come back, because they would mix a database and a journal of different ages |
-//! | `databases` | which databases run in the target |
-//! | `users` | which other programs use the target |
+//! | `missing` | which names `--missing` brings back |
+//! | `journals` | which names would damage a database |
+//! | `databases`, `users` | which databases and other programs use the target |
 //! | `omitted` | which files a rollback would delete only because snapshots omit them |
-//! | `member_tree` | which names remain after a full backup and its incremental backups were applied |
+//! | `member_tree` | which names remain after the archives of a chain |
 //! | `selection` | the restore of only one directory from archives |
 
 mod databases;

@@ -1,8 +1,7 @@
 //! Keeps a rollback from deleting the files that its snapshot omits.
 //!
-//! A snapshot has no expiring or ephemeral files, and a rollback deletes all that its snapshot lacks. Suppose that
-//! `/app` has an upload that expires in a month, and is rolled back because of a bad configuration. The upload would be
-//! deleted, although it has not changed since the snapshot. So that rollback is refused.
+//! A snapshot has no expiring or ephemeral files, and a rollback deletes all that its snapshot lacks. An upload that
+//! expires in a month would be deleted, although it has not changed since the snapshot. So such a rollback is refused.
 //!
 //! Decision: `--force` does not override this refusal, because scripts give that flag for another reason.
 
@@ -12,9 +11,8 @@ use crate::{Client, Error, Result, TreePath};
 use keelfs_fs::{Attributes, ExpiryChange, FileKind, Refusal, SnapshotEntry};
 use keelfs_proxy::{Failure, ask};
 
-/// Fail if the rollback of `target` would delete a file that is older than the snapshot, and is nowhere in it.
-/// `replaced` has the names that are there, and `restored` those that the rollback puts there. `option` is the name of
-/// the option that skips this check.
+/// Fail if the rollback would delete a file that is older than the snapshot, and is nowhere in it. `option` is the name
+/// of the option that skips this check.
 pub(super) async fn check_snapshot(
     live: &Client,
     target: &TreePath,
@@ -44,8 +42,8 @@ pub(super) async fn check_snapshot(
     Ok(())
 }
 
-/// Fail if `target` has an expiring or ephemeral file. This is for the rollback to an archive that was made from a
-/// snapshot. Such an archive does not say when its snapshot was taken, so newer files count too.
+/// Fail if `target` has an expiring or ephemeral file. An archive does not say when its snapshot was taken, so newer
+/// files count too.
 pub async fn check_archive_of_snapshot(live: &Client, target: &TreePath, option: &str) -> Result {
     let failed = |failure| Error::call("restore", target, &failure);
     let found = live.find(target).await.map_err(failed)?;
@@ -62,7 +60,7 @@ pub async fn check_archive_of_snapshot(live: &Client, target: &TreePath, option:
     Ok(())
 }
 
-/// The names of a target that a rollback could delete. A directory that is the target stays.
+/// A directory that is the target stays.
 fn deletable(tree: &PathMap<Attributes>) -> impl Iterator<Item = (&Vec<u8>, &Attributes)> {
     tree.iter().filter(|(path, file)| !path.is_empty() || file.kind != FileKind::Directory)
 }

@@ -1,8 +1,7 @@
 //! Finds out what the restore of archives would change, for `--dry-run`.
 //!
-//! Nothing is uploaded. The restored tree is built in memory from the *members* of the archives, one for each name,
-//! with a hash in place of each file's data. That tree is then compared with the live tree. For example, a live file
-//! counts as unchanged if it has the same attributes as its member, and its data has the same hash.
+//! The restored tree is built in memory, with a hash in place of each file's data, and is then compared with the live
+//! tree.
 
 use super::PIECE_BYTES;
 use super::effects::{Effect, PathMap, RestoredName, list, of_replacement};
@@ -21,12 +20,11 @@ use xxhash_rust::xxh3::Xxh3;
 /// Takes the items of all archives in order, and then tells their [effects](Preview::effects).
 #[derive(Default)]
 pub struct Preview {
-    /// The restored tree so far.
     tree: MemberTree<HashedMember>,
     open: Option<OpenFile>,
 }
 
-/// The file whose data is being read from the archive, and the hash of its data so far.
+/// The file whose data is being read from the archive.
 struct OpenFile {
     path: Vec<u8>,
     hash: Box<Xxh3>,
@@ -40,7 +38,6 @@ struct HashedMember {
 }
 
 impl Preview {
-    /// Take the next item of an archive. The data of a file comes with its member, or in the items after the member.
     pub fn add(&mut self, item: Item) -> Result<(), Failed> {
         match item {
             Item::Data { bytes, .. } => self.hash(&bytes),
@@ -59,7 +56,6 @@ impl Preview {
         }
     }
 
-    /// If a file is open, all its data has been read. Store the hash with the file's member.
     fn close_file(&mut self) {
         let Some(OpenFile { path, hash }) = self.open.take() else { return };
         if let Some(file) = self.tree.member_mut(&path) {
@@ -72,8 +68,7 @@ impl Preview {
         let kind_with_names = member.kind.clone();
         match &mut member.kind {
             MemberKind::File(_) => self.open = Some(OpenFile { path: path.clone(), hash: Box::default() }),
-            // In an incremental backup, a directory lists all its names, and `tree.add` deletes the entries that the
-            // list lacks. The list is not needed after that, so the stored member does not keep it in memory.
+            // Only `tree.add` needs the list, so the stored member does not keep it in memory.
             MemberKind::Directory { names } => *names = None,
             _ => {}
         }
@@ -99,12 +94,11 @@ impl Preview {
         for (path, described) in self.tree.names {
             let found = live.get(&path);
             let name = match described {
-                // There are no attributes to compare.
                 Described::ImpliedDirectory => {
                     let is_unchanged = found.is_some_and(|found| found.kind == FileKind::Directory);
                     RestoredName { kind: FileKind::Directory, is_unchanged }
                 }
-                // A restore leaves these out, because the sessions that owned them are not restored.
+                // A restore leaves these out.
                 Described::Member(hashed) if hashed.is_ephemeral_file() => continue,
                 Described::Member(hashed) => {
                     RestoredName { kind: hashed.kind(), is_unchanged: hashed.is_unchanged(client, found).await? }
@@ -125,7 +119,6 @@ impl HashedMember {
         steps::expiry(&self.member.xattrs) == Ok(EPHEMERAL) && self.kind() != FileKind::Directory
     }
 
-    /// Whether an equal inode was `found` at this member's path in the live tree.
     async fn is_unchanged(&self, client: &Client, found: Option<&Attributes>) -> Result<bool, Failure> {
         let Some(live) = found.filter(|found| found.kind == self.kind()) else { return Ok(false) };
         match self.is_equal(client, live).await {
@@ -143,7 +136,7 @@ impl HashedMember {
             return Ok(false);
         }
 
-        // Archives lack the attributes in which the root records the nightly backups, so these are ignored.
+        // Archives lack the records of the nightly backup.
         let live_xattrs = client.ask(ask::details(live.ino)).await?.xattrs;
         let live_xattrs: HashSet<_> = live_xattrs.iter().filter(|(name, _)| !is_record(name)).collect();
         if live_xattrs != xattrs.iter().collect() {
@@ -154,13 +147,11 @@ impl HashedMember {
             MemberKind::File(content) => self.has_same_data(client, live, content).await?,
             MemberKind::Symlink { target } => client.ask(ask::read_link(live.ino)).await? == *target,
             MemberKind::CharDevice { rdev } | MemberKind::BlockDevice { rdev } => *rdev == live.rdev,
-            // A directory and a FIFO have nothing more to compare. A `Link` does not occur: for a hard link,
-            // `MemberTree` stores the member of the linked file.
+            // A `Link` does not occur: `MemberTree` stores the member of the linked file.
             MemberKind::Directory { .. } | MemberKind::Fifo | MemberKind::Link { .. } => true,
         })
     }
 
-    /// Whether a live file has the data of this member, whose size and holes are in `content`.
     async fn has_same_data(&self, client: &Client, live: &Attributes, content: &Content) -> Result<bool, Failure> {
         if content.size != live.size {
             return Ok(false);
@@ -184,7 +175,7 @@ impl HashedMember {
     }
 }
 
-/// The kind of inode that a member becomes. [`MemberTree`] stores no `Link`, so the result for that does not matter.
+/// [`MemberTree`] stores no `Link`, so the result for that does not matter.
 fn kind_of(kind: &MemberKind) -> FileKind {
     match kind {
         MemberKind::File(_) | MemberKind::Link { .. } => FileKind::File,

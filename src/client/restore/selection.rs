@@ -1,19 +1,17 @@
 //! Restores only one directory of some archives, for `--only`.
 //!
-//! An archive has a *member* for each name. It is not enough to skip the members outside the directory: a file with
-//! hard links has its data only with its first name. If `a/f` and `b/g` are the same file, then `--only b` needs the
-//! member `a/f`, which may even be in an earlier archive of the chain.
+//! It is not enough to skip the members outside the directory: a file with hard links has its data only with its first
+//! name. If `a/f` and `b/g` are the same file, then `--only b` needs the member `a/f`, which may even be in an earlier
+//! archive of the chain.
 //!
 //! So the archives are read twice. The first pass finds, for each name that remains after the last archive, the member
-//! that has its content. The second pass yields only those members, under their paths from the selected directory. So
-//! nothing is uploaded that lies in other directories, or that a later incremental backup deletes.
+//! that has its content. The second pass yields only those members, under their paths from the selected directory.
 
 use super::member_tree::{Described, MemberTree};
 use super::tasks::Failed;
 use keelfs_archive::{Item, Member, MemberKind, Reader};
 use std::collections::HashMap;
 
-/// Where a member is in the archives.
 #[derive(Clone, Copy)]
 struct Position {
     /// Counted from 0.
@@ -23,15 +21,14 @@ struct Position {
     is_directory: bool,
 }
 
-/// The first pass. It takes the members of all archives, and then makes a [`Selection`] for each archive.
+/// The first pass, through all archives.
 #[derive(Default)]
 pub struct Selector {
-    /// For each name, the position of the member that has its content. A hard link gets the position of the file to
-    /// which it links, so several names can have the same position.
+    /// For each name, the position of the member that has its content.
     tree: MemberTree<Position>,
 }
 
-/// The second pass through one archive, which yields the selected members.
+/// The second pass, through one archive.
 #[derive(Default)]
 pub struct Selection {
     /// For each selected member that was not read yet, by its number: the paths under which it is restored.
@@ -43,10 +40,8 @@ pub struct Selection {
     links: Vec<Member>,
 }
 
-/// Where the second pass is in its archive.
 #[derive(Default, PartialEq, Eq)]
 enum Reading {
-    /// Before the first member, or in one that is not selected.
     #[default]
     Skipping,
     /// In a selected member, whose data is yielded too.
@@ -55,14 +50,13 @@ enum Reading {
 }
 
 impl Selector {
-    /// Add the next member. Archives are counted from 0, and the members of each from 1.
+    /// Archives are counted from 0, and the members of each from 1.
     pub fn add(&mut self, archive: usize, number: u64, member: Member) -> Result<(), Failed> {
         let is_directory = matches!(member.kind, MemberKind::Directory { .. });
         self.tree.add(member.path, &member.kind, Position { archive, member: number, is_directory })
     }
 
-    /// End the first pass, and return one selection for each archive. `archives` is the number of the archives. `None`:
-    /// no directory has this path after the last archive.
+    /// One selection for each of so many `archives`. `None`: no directory has this path after the last archive.
     pub fn select(&self, directory: &[u8], archives: usize) -> Option<Vec<Selection>> {
         let top = self.tree.names.get(directory)?;
         if let Described::Member(Position { is_directory: false, .. }) = top {
@@ -82,7 +76,6 @@ impl Selector {
 }
 
 impl Selection {
-    /// The next selected item of the archive: a member, or a piece of its data. `None`: there are no more.
     pub fn next_item(&mut self, reader: &mut Reader) -> Result<Option<Item>, String> {
         while self.reading != Reading::Ended {
             match reader.next_item()? {
@@ -110,8 +103,7 @@ impl Selection {
     fn rename(&mut self, mut member: Member, mut paths: Vec<Vec<u8>>) -> Member {
         member.path = paths.swap_remove(0);
         if let MemberKind::Directory { names } = &mut member.kind {
-            // In an incremental backup, a directory lists its names, so that a restore deletes all others. Deleted
-            // names are not selected at all, so the list is not needed.
+            // Deleted names are not selected at all, so the list is not needed.
             *names = None;
         }
         for path in paths {

@@ -1,12 +1,8 @@
-//! Sends the commands that restore one inode, and parses the expiry and the quota that were saved with the inode.
+//! Sends the commands that restore one inode, and parses the expiry and the quota among its saved extended attributes.
 //!
-//! A restore builds its tree in a hidden directory, and then replaces the old tree in one step. So both trees exist for
-//! a while, and with ordinary commands, a directory that fills more than half of its quota could not be restored. A
-//! restore therefore uses its own commands, the [`RestoreStep`]s. Quotas can refuse only the step that makes the tree
-//! visible.
-//!
-//! A backup stores the expiry and the quota of an inode among its extended attributes, as `user.keelfs.expires` and
-//! `user.keelfs.quota`.
+//! The old and the restored tree both exist for a while. With ordinary commands, a directory that fills more than half
+//! of its quota could not be restored. A restore therefore uses its own commands, the [`RestoreStep`]s. Quotas can
+//! refuse only the step that makes the tree visible.
 
 use crate::Client;
 use bytes::Bytes;
@@ -16,11 +12,10 @@ use keelfs_proxy::Failure;
 use keelfs_proxy::ask::Copied;
 use std::time::UNIX_EPOCH;
 
-/// The expiry by which a backup marks an ephemeral inode: the earliest possible time. Such an inode ends with the
-/// session that owns it, and sessions are not restored. So a restore leaves out the files with this mark.
+/// The expiry by which a backup marks an ephemeral inode. Sessions are not restored, so a restore leaves out the files
+/// with this mark.
 pub const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds: 1 });
 
-/// Sends the commands of a restore.
 #[derive(Clone)]
 pub struct StepSender {
     /// Acts as root, because a restore sets any owner, and quotas.
@@ -32,7 +27,6 @@ impl StepSender {
         self.client.run(command).await
     }
 
-    /// Create an inode with these attributes. A regular file gets `data` as its content.
     pub async fn make(
         &self,
         at: Location,
@@ -46,11 +40,9 @@ impl StepSender {
         self.client.execute(Command::Restore(step), data).await
     }
 
-    /// As [`StepSender::make`], for an inode that is to expire.
-    ///
     /// Nothing may expire while the tree is being built, so the saved deadline is set only at the end of the restore.
     /// But a snapshot leaves out only the inodes that have a deadline, and would keep this inode's data. So the inode
-    /// first gets a provisional deadline, a year away, and only then its data.
+    /// first gets a provisional deadline, and only then its data.
     pub async fn make_expiring(
         &self,
         at: Location,
@@ -75,8 +67,8 @@ impl StepSender {
         self.client.submit(command, data).await.map(drop)
     }
 
-    /// Let the file `to` share the data of the file `from` in a snapshot, without copying the bytes. One command may
-    /// cover only a part of the file, so it is repeated. A file that consists only of holes needs no command.
+    /// Let the file `to` share the data of the file `from` in a snapshot. One command may cover only a part of the
+    /// file.
     pub async fn share(&self, from: &Attributes, to: Ino) -> Result<(), Failure> {
         let mut offset = 0;
         while from.allocated > 0 && offset < from.size {
@@ -99,19 +91,18 @@ impl StepSender {
         self.submit(Command::SetAttributes { ino, changes }).await
     }
 
-    /// Set these extended attributes. Call this after setting the owner and the content, because changing those removes
-    /// the attribute with the file's capabilities.
+    /// Call this after setting the owner and the content, because changing those removes the attribute with the file's
+    /// capabilities.
     ///
-    /// Two kinds are skipped: the expiry, which is set at the end of the restore, and the attributes in which the root
-    /// records the nightly backups, which describe the cluster and not its files.
+    /// The expiry is set at the end of the restore. The records of the nightly backup describe the cluster and not its
+    /// files. So both are skipped.
     pub async fn set_xattrs(&self, ino: Ino, xattrs: &[(Bytes, Bytes)]) -> Result<(), Failure> {
         for (name, value) in xattrs.iter().filter(|(name, _)| !is_virtual(name, Virtual::Expires) && !is_record(name)) {
             let command = match AclKind::named(name) {
                 // Setting an access list would otherwise clear the setgid bit of the restored mode.
                 Some(kind) => Command::SetAcl { ino, kind, acl: Some(value.clone()), keep_setgid: true },
                 None => {
-                    // As on a mount, an attribute such as `user.keelfs.quota` becomes a command of its own kind. The
-                    // body can be dropped: only `user.keelfs.cas` yields one, and keelfs never saves that attribute.
+                    // Only `user.keelfs.cas` yields a body, and keelfs never saves that attribute.
                     let (command, _body) = syntax::set_attribute(ino, name, value, XattrMode::Any)?;
                     command
                 }
@@ -136,19 +127,15 @@ impl StepSender {
     }
 }
 
-/// Whether `name` is the name of the computed attribute `which`, such as `user.keelfs.expires`.
 pub fn is_virtual(name: &[u8], which: Virtual) -> bool {
     syntax::virtual_name(name).and_then(Virtual::named) == Some(which)
 }
 
-/// Parse the expiry among these extended attributes. `None`: they have none.
-///
-/// The parser for users, [`syntax::parse_expires`], accepts only plausible times. A backup may have any positive number
-/// of seconds, such as that of [`EPHEMERAL`]. So such numbers are parsed here, and only other values by that parser.
+/// [`syntax::parse_expires`] accepts only plausible times. A backup may have any positive number of seconds, such as
+/// that of [`EPHEMERAL`], so such numbers are parsed here.
 pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal> {
     let Some((_, value)) = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::Expires)) else { return Ok(None) };
-    // The word `inside` may follow the number. The file then has its deadline from a folder for temporary files, and
-    // loses the deadline when it is moved out of that folder.
+    // With the word `inside`, the file has its deadline from a folder for temporary files.
     let inside = syntax::strip_inside(value);
     let digits = std::str::from_utf8(inside.unwrap_or(value)).ok();
     match digits.and_then(|digits| digits.parse().ok()) {
@@ -158,8 +145,7 @@ pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal
     }
 }
 
-/// Whether this expiry is a time that has passed, so that the restored file will be deleted again at once. This is
-/// false for [`EPHEMERAL`], because a file with that mark is left out of the restored tree.
+/// Whether the restored file will be deleted again at once. An [`EPHEMERAL`] file is not restored at all.
 pub fn has_passed(expiry: Option<ExpiryChange>) -> bool {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
     let Some(ExpiryChange::At { unix_seconds } | ExpiryChange::InsideAt { unix_seconds }) = expiry else {
@@ -179,13 +165,12 @@ pub fn drop_expiry(xattrs: &mut Vec<(Bytes, Bytes)>) {
     }
 }
 
-/// The quota among these attributes; without one, a quota without limits.
 pub fn quota(xattrs: &[(Bytes, Bytes)]) -> Result<Quota, Refusal> {
     let found = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::Quota));
     found.map_or(Ok(Quota::default()), |(_, value)| syntax::parse_quota(value))
 }
 
-/// Copy the records of the nightly backup among `xattrs` to the directory `ino`. Other extended attributes are skipped.
+/// Copy the records of the nightly backup among `xattrs` to the directory `ino`.
 pub async fn copy_records(client: &Client, xattrs: Vec<(Bytes, Bytes)>, ino: Ino) -> Result<(), Failure> {
     for (name, value) in xattrs.into_iter().filter(|(name, _)| is_record(name)) {
         client.run(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;
@@ -193,7 +178,7 @@ pub async fn copy_records(client: &Client, xattrs: Vec<(Bytes, Bytes)>, ino: Ino
     Ok(())
 }
 
-/// Whether the extended attribute with this name is a record of the nightly backup.
+/// Whether this extended attribute is a record of the nightly backup.
 pub fn is_record(attribute: &[u8]) -> bool {
     attribute.starts_with(syntax::NIGHTLY_RECORD_PREFIX.as_bytes())
 }

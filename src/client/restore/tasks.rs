@@ -1,8 +1,8 @@
 //! The tasks of a restore that are in flight.
 //!
-//! Each command waits for a round of Raft, so restoring one file after the other would be slow. Instead, each *member*
-//! of an archive (a file, a directory or a link) gets tasks of its own, and many tasks run at a time. The number of
-//! these tasks and the total of their data are bounded, so that a large archive is not read into memory.
+//! Each command waits for a round of Raft, so restoring one file after the other would be slow. Instead, each member
+//! gets tasks of its own, and many tasks run at a time. Their number and the total of their data are bounded, so that a
+//! large archive is not read into memory.
 
 use crate::{Error, ErrorKind};
 use keelfs_base::text::printable;
@@ -20,11 +20,10 @@ pub struct Failed {
     pub why: Error,
 }
 
-/// The tasks in flight. They have numbers in the order of their start. Dropping this cancels all of them.
+/// The tasks have numbers in the order of their start. Dropping this cancels all of them.
 ///
-/// A task may wait for an earlier one, for example for the task that creates its directory, but never for a later one.
-/// So the oldest task always ends. If a task fails, those that depend on it wait forever. That blocks nobody, because
-/// results are collected oldest first: the failure is returned before the waiting tasks have their turn.
+/// A task may wait for an earlier one, but never for a later one. So the oldest task always ends. If a task fails,
+/// those that depend on it wait forever. That blocks nobody, because results are collected oldest first.
 #[derive(Default)]
 pub struct Tasks {
     /// Oldest first.
@@ -37,7 +36,6 @@ pub struct Tasks {
 
 struct Task {
     handle: AbortOnDropHandle<Result<(), Failed>>,
-    /// The size of the data that the task holds.
     bytes: usize,
 }
 
@@ -54,12 +52,10 @@ impl Failed {
         Failed { path: shortened(path), why: Error::other(why) }
     }
 
-    /// The error for a hard link whose file is missing.
     pub fn link(path: &[u8], to: &[u8]) -> Failed {
         Failed::because(path, format!("it is a link to {}, and no such file comes before it", to.escape_ascii()))
     }
 
-    /// The error for the user, which names the archive and the member.
     pub fn in_archive(self, archive: &str) -> Error {
         let why = match self.why.kind() {
             ErrorKind::Unsupported => self.why.and("if some nodes run an earlier release, upgrade them first"),
@@ -71,15 +67,14 @@ impl Failed {
 
 impl Tasks {
     /// Start a task that holds so many `bytes` of data, as soon as the limits allow it, and return its number. `path`
-    /// names the task's member in errors. Fails if an earlier task has failed.
+    /// is for errors. Fails if an earlier task has failed.
     pub async fn start(
         &mut self,
         path: Vec<u8>,
         bytes: usize,
         task: impl Future<Output = Result<(), Failure>> + Send + 'static,
     ) -> Result<u64, Failed> {
-        // Collect the tasks that have ended, and wait for further ones while there is no space. A task that alone
-        // exceeds `BYTES_MAX` starts when no other task is left.
+        // A task that alone exceeds `BYTES_MAX` starts when no other task is left.
         while let Some(oldest) = self.running.front() {
             let is_full = self.running.len() >= TASKS_MAX || self.bytes + bytes > BYTES_MAX;
             if !oldest.handle.is_finished() && !is_full {
@@ -95,7 +90,6 @@ impl Tasks {
         Ok(self.first + self.running.len() as u64 - 1)
     }
 
-    /// As [`Tasks::start`], for a task that holds no data.
     pub async fn start_without_data(
         &mut self,
         path: Vec<u8>,
@@ -124,12 +118,12 @@ impl Tasks {
     }
 }
 
-/// Run a read in a task of its own, so that it makes progress while the caller does other work.
+/// Run a read in a task of its own.
 ///
 /// The callers keep their reads ahead in a buffered stream, which polls its futures only while the caller waits for the
-/// next item. So without tasks, these reads would stand still while a large file is written, and their requests would
-/// time out. A connection also allows only so many requests in flight. The stalled reads would keep their places among
-/// these requests, and the reads of the large file would wait for a place.
+/// next item. Without tasks, these reads would stand still while a large file is written, and would time out. They
+/// would also keep their places among a connection's requests in flight, for which the reads of the large file would
+/// wait.
 pub async fn in_task<T: Send + 'static>(read: impl Future<Output = T> + Send + 'static) -> T {
     AbortOnDropHandle::new(tokio::spawn(read)).await.expect("a read does not panic")
 }

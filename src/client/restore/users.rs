@@ -1,11 +1,10 @@
-//! Finds the signs that programs use the target of a restore, which is the path that the restore will replace.
+//! Finds the signs that programs use the target of a restore.
 //!
 //! A program keeps the old file if its file is replaced. What it writes there is lost, and its lock no longer keeps out
 //! the programs that open the new file. So a restore goes on despite a sign only if its user [tolerates](Tolerated)
 //! that.
 //!
-//! Opening a file writes no log entry, so the state does not tell. Instead, each node is asked for the open files of
-//! the mounts that are connected to it.
+//! Opening a file writes no log entry, so each node is asked for the open files of the mounts that are connected to it.
 
 use super::databases::{Databases, has_lock};
 use super::effects;
@@ -17,11 +16,9 @@ use keelfs_proxy::{Failure, ask};
 use std::collections::{BTreeSet, HashSet};
 use std::time::{Duration, Instant};
 
-/// How long the nodes get to answer. A node that is down must not delay the restore for long.
+/// A node that is down must not delay the restore for long.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
-/// How many files are tested for locks at a time.
 const TESTS_AT_ONCE: usize = 64;
-/// The most signs that one message names.
 const SIGNS_SHOWN_MAX: usize = 10;
 
 /// Despite which users of the target a restore goes on.
@@ -34,8 +31,7 @@ pub enum Tolerated {
     Everybody,
 }
 
-/// The signs that programs use the target, as a sentence for the user. `databases` are those at the target. The mounts
-/// are asked only `with_open_files`, because that takes two seconds.
+/// The signs as a sentence for the user. The mounts are asked only `with_open_files`, because that takes two seconds.
 pub async fn signs_of_use(
     client: &Client,
     target: &TreePath,
@@ -79,10 +75,8 @@ pub(super) async fn has_locks(client: &Client, target: &TreePath) -> Result<bool
 }
 
 async fn lists_a_lock(client: &Client, top: Ino) -> Result<bool, Failure> {
-    // A page of the answer may be empty although more follow. `next` is the inode after which the next page begins; no
-    // inode has the number 0.
+    // A page of the answer may be empty although more follow.
     let mut next = Some(Ino(0));
-    // One locked file decides the result, so a page need not have more.
     let files_max = 1;
     while let Some(after) = next {
         let locked = client.ask(ask::locks(top, after, files_max)).await?;
@@ -105,7 +99,7 @@ async fn mounts_with_open_files(client: &Client, target: &TreePath) -> Result<BT
     let asked = members.into_iter().map(|(node, address)| nodes.open_files_at(node, address, deadline));
     let answers = join_all(asked).await;
 
-    // Nodes that have not answered are skipped. Each mount lists all its open files, also those outside the target.
+    // Nodes that have not answered are skipped.
     let mut mounts = Vec::new();
     for mounts_of_node in answers.into_iter().flatten() {
         mounts.extend(mounts_of_node);

@@ -1,11 +1,5 @@
-//! The reasons to refuse the restore of a *source*, a file or directory in a snapshot, to a *target*, a path in the
-//! live tree.
-//!
-//! Most checks keep a restore from destroying more than the user intends. For example, an old `app.db` beside a newer
-//! journal `app.db-wal` would be a damaged database.
-//!
-//! In all checks, `live` is a client of the live tree, `existing` is the user's choice for a target that exists, and
-//! `options` has the names of the caller's options, such as `--to`, for the advice in errors.
+//! The reasons to refuse a restore from a snapshot. Most checks keep a restore from destroying more than the user
+//! intends.
 
 use crate::restore::journals::{JournalAge, JournalNames, Journals};
 use crate::restore::staging::Plan;
@@ -14,8 +8,8 @@ use keelfs_base::text::printable;
 use keelfs_fs::*;
 use keelfs_proxy::ask;
 
-/// Fail if the directory above the target is known to be missing. This check only gives a better message. So it ignores
-/// a failure of its own lookup, and leaves the error to the caller, which looks up the target.
+/// This check only gives a better message. So it ignores a failure of its own lookup, and leaves the error to the
+/// caller.
 pub(super) async fn check_parent_exists(live: &Client, to: &TreePath) -> Result {
     let Some((above, _)) = to.split() else { return Ok(()) };
     if let Ok(None) = live.find(&above).await {
@@ -25,7 +19,6 @@ pub(super) async fn check_parent_exists(live: &Client, to: &TreePath) -> Result 
     Ok(())
 }
 
-/// Check whether the directory `from` may be restored to `to`. An empty or absent target is always allowed.
 pub(super) fn check_directory(
     plan: &Plan,
     from: &TreePath,
@@ -33,7 +26,6 @@ pub(super) fn check_directory(
     existing: Existing,
     options: &OptionNames,
 ) -> Result {
-    // `old_names` are the names that the target has now.
     let Some(first) = plan.old_names.first() else { return Ok(()) };
     // A user who restores `/app/data` to `/app` probably means "into `/app`", but would replace all of `/app`.
     let is_target_above_source = from != to && from.as_ref().starts_with(to);
@@ -50,7 +42,7 @@ pub(super) fn check_directory(
     Ok(())
 }
 
-/// Check whether a source that is no directory may replace what was `found` at the target.
+/// For a source that is no directory.
 pub(super) async fn check_file(
     live: &Client,
     source: Attributes,
@@ -98,8 +90,6 @@ async fn check_link_over_file(live: &Client, link: Attributes, from: &TreePath, 
     Err(Error::new(ErrorKind::WrongKind, why))
 }
 
-/// Refuse to put an old database beside a live journal, or an old journal beside its live database. `age` says which
-/// live journals count: all that were ever written, or only those written after the snapshot.
 pub(super) async fn check_journals(
     live: &Client,
     source: Attributes,
@@ -107,7 +97,6 @@ pub(super) async fn check_journals(
     age: JournalAge,
     options: &OptionNames,
 ) -> Result {
-    // `Certain` ignores names such as `wal`, which may be ordinary directories.
     let conflict = Journals::new(live).conflict(to, source.kind, JournalNames::Certain, age).await?;
     let Some(conflict) = conflict else { return Ok(()) };
     Err(Error::other(format!(
@@ -117,7 +106,6 @@ pub(super) async fn check_journals(
     )))
 }
 
-/// The error for a target that is in use, with the options that would help.
 fn taken(why: &str, OptionNames { to, missing, replace }: &OptionNames) -> Error {
     Error::new(
         ErrorKind::AlreadyExists,

@@ -1,7 +1,4 @@
-//! `Snapshot::restore`, with which a program that uses the library restores files from a snapshot.
-//!
-//! That one call checks the restore, logs the warnings, and runs it. The command line takes the same steps, but shows
-//! the warnings to its user, who can also interrupt the restore.
+//! `Snapshot::restore`, which takes the same steps as the command line, for a program that uses the library.
 
 use crate::restore::databases::Databases;
 use crate::restore::staging::Observer;
@@ -10,12 +7,9 @@ use crate::{Client, Error, Existing, OptionNames, RestoreOptions, Result, Snapsh
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// The names of the restore's options in errors and warnings, for a program that uses the library.
 const METHODS: OptionNames =
     OptionNames { to: "RestoreOptions::to", missing: "RestoreOptions::missing", replace: "RestoreOptions::replace" };
 
-/// A running restore gives its warnings to an [`Observer`], and asks it whether to stop. This observer has no user: it
-/// logs the warnings, and never interrupts.
 struct Unattended;
 
 impl Observer for Unattended {
@@ -42,7 +36,7 @@ impl Snapshot {
         let from = parse_path(path.as_ref())?;
         let to = parse_path(options.to.as_deref().unwrap_or(path.as_ref()))?;
         let existing = Existing::of(options.replace, options.missing);
-        // The futures of the steps are boxed, which keeps the future of this method small.
+        // Boxing the steps keeps the future of this method small.
         let restore = Box::pin(self.prepare_restore(&from, &to, existing, &METHODS)).await?;
         if !options.delete_expiring {
             Box::pin(restore.check_omitted("RestoreOptions::delete_expiring")).await?;
@@ -54,12 +48,10 @@ impl Snapshot {
         for warning in restore.warnings(&METHODS) {
             Unattended::warn(&warning);
         }
-        // The closure ignores the reports of progress.
         Box::pin(restore.run(tolerated, &mut Unattended, |_| ())).await
     }
 }
 
-/// Fail at any sign that programs use the target.
 async fn check_unused(live: &Client, target: &TreePath) -> Result {
     let force = "RestoreOptions::force";
     let databases = Databases::at(live, target).await?;

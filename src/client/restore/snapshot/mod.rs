@@ -1,8 +1,5 @@
-//! Restores a file or a directory from a snapshot. The new inodes share the snapshot's data, so nothing is uploaded.
-//!
-//! The *source* is the file or directory in the snapshot, and the *target* is the path in the live tree that gets the
-//! copy. If the target is in use, the user chooses what happens ([`Existing`](crate::Existing)): the restore is
-//! refused, or replaces what is there, or keeps it and adds only the *missing* names.
+//! Restores a file or a directory from a snapshot, the *source*. The new inodes share the snapshot's data, so nothing
+//! is uploaded.
 //!
 //! | file | contents |
 //! |---|---|

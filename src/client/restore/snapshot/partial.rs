@@ -11,7 +11,7 @@ use crate::{Existing, Result};
 use keelfs_fs::{Attributes, FileKind};
 
 impl Restore {
-    /// The names of the partial copy. `None` if the restore needs all names.
+    /// `None` if the restore needs all names.
     pub(super) async fn partial_copy(&self) -> Result<Option<PathMap<Attributes>>> {
         if self.existing != Existing::Replace || self.found.is_none() {
             return Ok(None);

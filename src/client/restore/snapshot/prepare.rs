@@ -1,9 +1,4 @@
-//! Prepares the restore of a *source*, a file or directory in a snapshot, to a *target*, a path in the live tree. This
-//! makes all checks and lists the names to restore, but changes nothing.
-//!
-//! The user chooses what happens if the target exists ([`Existing`]): the restore fails, replaces the target, or keeps
-//! the target and adds only the missing names. A directory is built under a hidden name, and then made visible in one
-//! step. Its [`Plan`] says where the hidden directory goes, and which names the target has now.
+//! Prepares a restore from a snapshot: makes all checks and lists the names to restore, but changes nothing.
 
 use super::checks::{check_directory, check_file, check_journals, check_parent_exists};
 use super::prepared::Restore;
@@ -16,8 +11,6 @@ use keelfs_fs::*;
 use keelfs_proxy::Failure;
 
 impl Snapshot {
-    /// Check whether the path `from` of this snapshot can be restored to `to`, and list its names.
-    /// `options` has only the names of the caller's options, for the advice in errors.
     #[doc(hidden)]
     pub async fn prepare_restore(
         &self,
@@ -37,8 +30,7 @@ impl Snapshot {
             if from == to { Destination::FormerPath { snapshot: self.entry.index } } else { Destination::OtherPath };
         let plan = plan_for_directory(&live, source, found, to, existing).await?;
 
-        // Refuse a restore that would destroy more than the user intends, or damage a database. `Keep` needs no such
-        // checks: it replaces nothing, and leaves out the names that would damage a database.
+        // `Keep` needs no checks: it replaces nothing, and leaves out the names that would damage a database.
         if existing != Existing::Keep {
             match &plan {
                 Some(plan) => check_directory(plan, from, to, existing, options).map_err(failed)?,
@@ -48,7 +40,6 @@ impl Snapshot {
         }
 
         let journal = self.journal_beside(from, source.kind).await.map_err(unreadable)?;
-        // This lists the snapshot: `live` can read it too, because the snapshot's inodes have numbers of their own.
         let names = list(&live, Some(source)).await.map_err(unreadable)?;
         let missing = match existing {
             Existing::Keep => {
@@ -80,16 +71,12 @@ impl Snapshot {
         })
     }
 
-    /// A client that resolves paths in the live tree instead of the snapshot. It acts as the user root, so that it may
-    /// set any owner.
     fn client_of_live_tree(&self) -> Client {
         let mut live = self.client.as_root();
         live.root = Ino::ROOT;
         live
     }
 
-    /// The journal that a database file has in this snapshot, such as `app.db-wal` beside `app.db`. It is not restored
-    /// with the file, so the user must be warned.
     async fn journal_beside(&self, source: &TreePath, kind: FileKind) -> Result<Option<TreePath>, Failure> {
         match kind {
             FileKind::File => Journals::new(&self.client).journal_of(source, JournalAge::Any).await,
@@ -98,7 +85,7 @@ impl Snapshot {
     }
 }
 
-/// The plan, if a directory is to be built. `found` is what is at the target now.
+/// The plan, if a directory is to be built.
 async fn plan_for_directory(
     live: &Client,
     source: Attributes,
@@ -116,8 +103,6 @@ async fn plan_for_directory(
     Plan::new(live, to, is_like_backup).await.map(Some)
 }
 
-/// Selects the files that the restore replaces or deletes. A program that has such a file open does not see the
-/// restored one, so the caller asks which mounts still use these files, and warns the user.
 fn deleted_files_filter(
     plan: Option<&Plan>,
     source: Attributes,
@@ -125,7 +110,6 @@ fn deleted_files_filter(
     destination: Destination,
 ) -> DeletedFilesFilter {
     let mut filter = plan.map(|plan| plan.deleted_files_filter(destination.is_former_path())).unwrap_or_default();
-    // `within` selects an inode with all that is or was below it.
     if let Some(found) = found {
         filter.within.push(found.ino);
     }

@@ -1,7 +1,4 @@
 //! A restore from a snapshot that is ready to run, and what it tells the user beforehand: its warnings and its effects.
-//!
-//! The *source* is the file or directory in the snapshot, and the *target* is the path in the live tree that gets the
-//! copy. The user may ask for only the *missing* names (`--missing`): those that the source has and the target lacks.
 
 use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, of_replacement};
 use crate::restore::missing::Missing;
@@ -10,36 +7,31 @@ use crate::restore::staging::Plan;
 use crate::{Client, Existing, OptionNames, Result, TreePath};
 use keelfs_fs::*;
 
-/// A missing name is left out if it would damage a database, as an old `app.db-wal` beside a newer `app.db` would.
-/// Warnings list at most so many of these names.
 const LEFT_OUT_SHOWN_MAX: usize = 10;
 
 /// A restore that has passed its checks, and has changed nothing yet.
 pub struct Restore {
-    /// A client that acts as root, and resolves paths in the live tree. It can read the snapshot too, by inode: the
-    /// number of an inode says to which snapshot it belongs, if to any.
+    /// A client that acts as root, and resolves paths in the live tree. It can read the snapshot too, by inode.
     pub(super) live: Client,
     /// Names the source and its snapshot in messages.
     pub(super) origin: String,
     /// The target.
     pub(super) to: TreePath,
-    /// The file or directory in the snapshot.
     pub(super) source: Attributes,
     /// The snapshot, if the restore rolls a directory back: it replaces the directory at its former path.
     pub(super) rollback_to: Option<SnapshotEntry>,
     /// What is at the target now.
     pub(super) found: Option<Attributes>,
     pub(super) existing: Existing,
-    /// All names at and below the source, by their paths from the source, such as `a/b`. The source has the empty path.
+    /// All names at and below the source.
     pub(super) names: PathMap<Attributes>,
-    /// All names at and below the target, likewise. Empty if only the missing names are restored.
+    /// All names at and below the target. Empty if only the missing names are restored.
     pub(super) replaced: PathMap<Attributes>,
     /// How a directory is put in place. `None`: the source is no directory, or the target is a file that is kept.
     pub(super) plan: Option<Plan>,
-    /// If only the missing names are restored: which names these are.
+    /// Set if only the missing names are restored.
     pub missing: Option<Missing>,
-    /// If the source is a database file: its journal in the snapshot, such as `app.db-wal`. The journal is not restored
-    /// with the file, so the user gets a warning.
+    /// If the source is a database file: its journal in the snapshot, which is not restored with it.
     pub(super) journal: Option<TreePath>,
     /// A program that has a replaced or deleted file open does not see the restored one. This filter selects such
     /// files, so that the caller can ask which mounts still use them, and warn the user.
@@ -54,8 +46,6 @@ impl Restore {
         omitted::check_snapshot(&self.live, &self.to, snapshot, &self.replaced, &self.names, option).await
     }
 
-    /// What the user must know of the result. The advice names `options` as the user knows them: as flags of the
-    /// command line, or as methods of the library.
     pub fn warnings(&self, options: &OptionNames) -> Vec<String> {
         let mut warnings = Vec::new();
         if let Some(journal) = &self.journal

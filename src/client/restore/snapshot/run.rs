@@ -1,14 +1,8 @@
-//! Runs a prepared restore: builds a copy of the *source*, a file or directory in a snapshot, under a hidden name, and
-//! puts it at the *target* in the live tree with one log entry.
-//!
-//! For example, the restore of the file `/notes` creates `/.keelfs-copy-…`, gives it the data and the attributes of the
-//! old file, and renames it. A directory is built like the tree of an archive: [`Staging`] manages the hidden
-//! directory, and an [`Upload`] fills it.
+//! Runs a prepared restore: builds a copy of the source under a hidden name, and puts it at the target with one log
+//! entry.
 //!
 //! To replace a directory, a [partial copy](super::partial) is tried first. If the target changes meanwhile, the nodes
 //! refuse that copy, and the restore begins again with a whole one.
-//!
-//! The user may ask for only the *missing* names (`--missing`): those that the source has and the target lacks.
 
 use super::prepared::Restore;
 use crate::restore::effects::{ChangeDetector, PathMap};
@@ -25,7 +19,6 @@ use keelfs_fs::*;
 use keelfs_proxy::{Failure, ask};
 use std::collections::HashMap;
 
-/// Inodes whose attributes are read ahead.
 const INODES_AHEAD: usize = 64;
 
 impl Restore {
@@ -41,7 +34,6 @@ impl Restore {
         let restored = match self.plan.take() {
             // Only the missing names were asked for, and none can come back.
             _ if count == 0 => Ok(()),
-            // Only a directory has a plan.
             Some(mut plan) => {
                 plan.tolerated = tolerated;
                 self.restore_directory(plan, observer, progress).await
@@ -50,7 +42,7 @@ impl Restore {
         };
         let Err(error) = restored else { return Ok(count) };
 
-        // If the missing names exceed a quota, the node's refusal does not say which one. Find it for the user.
+        // The node's refusal does not say which quota is exceeded.
         if let Some(missing) = &self.missing
             && error.kind() == ErrorKind::QuotaExceeded
             && let Some(full) = missing.full_quota(&self.live, &self.to).await
@@ -88,17 +80,15 @@ impl Restore {
         observer: &mut impl Observer,
         progress: impl FnMut(u64),
     ) -> Result {
-        // To save useless work, the upload can stop as soon as it exceeds a quota. But that check assumes that the
-        // uploaded tree replaces the content of the target. It does not hold if missing names are added to an existing
-        // target.
+        // The early check of the limits assumes that the uploaded tree replaces the content of the target. That does
+        // not hold if missing names are added to an existing target.
         let checks_limits = self.missing.is_none() || self.found.is_none();
         let upload = staging.upload(checks_limits);
         let load = async { self.load(names, upload, progress).await.map_err(|error| error.in_archive(&self.origin)) };
         Box::pin(staging.complete(load, observer)).await.map(drop)
     }
 
-    /// Create these names below the hidden directory. Returns the number of all restored names, and the attributes that
-    /// the target gets later.
+    /// Create these names below the hidden directory. Returns the number of all restored names.
     ///
     /// If only the missing name `a/b` is restored, the upload creates `a` too, with default attributes. That does no
     /// harm, because the live directory `a` keeps its own attributes when `b` is added to it.
@@ -113,17 +103,15 @@ impl Restore {
         let reads = stream::iter(sources).map(move |source| in_task(describe(client.clone(), source)));
         let mut descriptions = reads.buffered(INODES_AHEAD);
 
-        // The first name of each file that has several. The other names become links to it.
         let mut first_names = HashMap::<Ino, &[u8]>::new();
         for (done, (path, source)) in (1..).zip(names) {
-            // There is one description for each name, in the same order, so the stream does not end early.
+            // There is one description for each name, so the stream does not end early.
             let Some(description) = descriptions.next().await else { break };
             let (node, metadata) =
                 description.map_err(|failure| Failed { path: shortened(path), why: failure.into() })?;
             match (self.live_link(source), first_names.get(&source.ino)) {
                 (Some(ino), _) => upload.link_to_live(path, ino, source.allocated).await?,
                 (None, Some(first)) => upload.link(path, first).await?,
-                // A new copy. A file shares the data of its source, so no bytes are copied.
                 (None, None) => upload.share(path.clone(), *source, node, metadata).await?,
             }
             if source.kind != FileKind::Directory && source.nlink > 1 {
@@ -135,14 +123,12 @@ impl Restore {
         Ok((self.count(), upload.finish().await?))
     }
 
-    /// A missing hard link whose file still exists comes back as a link to that file, instead of as a copy. Returns the
-    /// live file, if this source is such a case.
+    /// The live file to which this source comes back as a hard link, instead of as a copy.
     fn live_link(&self, source: &Attributes) -> Option<Ino> {
         self.missing.as_ref()?.links.get(&source.ino).copied()
     }
 
-    /// Restore anything but a directory. The copy is built under a hidden name in the target's directory, and is then
-    /// renamed, as an editor saves a file.
+    /// Restore anything but a directory.
     async fn restore_file(&self) -> Result {
         if self.target_equals_source().await? {
             return Ok(());
@@ -154,7 +140,6 @@ impl Restore {
         let hidden = Location { parent: directory, name: name.clone() };
 
         let build_and_rename = async {
-            // The restore steps call the hidden inode `inner`. They rename it from `name` to `to`, within `directory`.
             let inner = self.build_file(&steps, hidden.clone()).await?;
             let step = if self.existing == Existing::Replace {
                 RestoreStep::Replace { directory, name, inner, to }
@@ -169,7 +154,7 @@ impl Restore {
         Err(failure.into())
     }
 
-    /// Create the copy, or the missing hard link, at the `hidden` name. Returns its inode.
+    /// Create the copy, or the missing hard link.
     async fn build_file(&self, steps: &StepSender, hidden: Location) -> Result<Ino, Failure> {
         if let Some(ino) = self.live_link(&self.source) {
             steps.link(ino, hidden).await?;
@@ -177,21 +162,18 @@ impl Restore {
         }
         let (node, metadata) = describe(self.live.clone(), self.source).await?;
         let made = steps.make(hidden, node, AttributeChanges::default(), Bytes::new()).await?;
-        // The copy must not keep an expiry or access lists that it has inherited from the target's directory.
         steps.disinherit(&made).await?;
         steps.share(&self.source, made.ino).await?;
         metadata.apply(steps, made.ino).await?;
         Ok(made.ino)
     }
 
-    /// Whether the file at the target equals the source already.
     async fn target_equals_source(&self) -> Result<bool> {
         let Some(found) = &self.found else { return Ok(false) };
         if found.size != self.source.size || found.mtime != self.source.mtime {
             return Ok(false);
         }
         let detector = ChangeDetector::of(&self.live, &self.source, Some(found)).await?;
-        // The detector takes paths from the top of the compared trees, and this file is the top.
         let top_path = b"";
         Ok(detector.is_unchanged(top_path, &self.source, found))
     }

@@ -1,11 +1,5 @@
-//! Cleans up after a restore. A restore builds the tree in a hidden directory, and then *publishes* it: one command
-//! makes the tree visible at the *target*, the path that is restored. What is left to do depends on the result:
-//!
-//! * The target did not exist, and the hidden directory has become the target by a *rename*. Nothing is deleted.
-//! * The target existed. The hidden directory is inside it, and the two have *exchanged* some or all entries. The
-//!   hidden directory now has the entries that were replaced, and is deleted.
-//! * The restore has failed. The hidden directory has the unfinished tree, and is deleted. The error says whether the
-//!   target has changed, and how to delete what is left.
+//! Cleans up after a restore. The hidden directory has the replaced entries after an exchange or a merge, and the
+//! unfinished tree after a failure.
 //!
 //! Once the tree is published, the restore has succeeded, so a failure of the cleanup causes at most a warning.
 
@@ -18,20 +12,19 @@ use keelfs_fs::*;
 use keelfs_proxy::{Failure, ask};
 use std::time::Duration;
 
-/// After a failure, the hidden directory is deleted. If the deletion takes longer than this, a warning announces it.
+/// A warning announces a deletion of the unfinished tree that takes longer than this.
 const SILENT_TIME: Duration = Duration::from_secs(1);
 
 impl Staging {
     /// After the tree is published: delete what it has replaced, unless `interrupted` comes first. Then give the target
-    /// the time and the expiry in `top`, which describes the *saved* directory, the top of the tree that is restored.
+    /// the time and the expiry in `top`.
     pub(super) async fn finish_target(&self, top: &Top, interrupted: impl Future<Output = ()>) {
         let Placement::Exchange { old, quota: target_quota } = &self.plan.placement else {
             // After a rename, the hidden directory is the target, and lacks only its expiry.
             return self.set_expiry(self.ino(), top.expiry).await;
         };
         if self.only_adds() {
-            // Only missing names were added (`--missing`). The target keeps all its attributes, and nothing was
-            // replaced. Only the hidden directory must go.
+            // The target keeps all its attributes.
             return self.remove_old().await;
         }
 
@@ -41,7 +34,6 @@ impl Staging {
             () = self.remove_old() => {}
             () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with {}", self.removal_command())),
         }
-        // In an exchange, the parent of the hidden directory is the target itself.
         self.set_parent_mtime(top.mtime).await;
 
         // The root cannot expire.
@@ -53,8 +45,6 @@ impl Staging {
         }
     }
 
-    /// If the `saved` directory had another quota than the target's `old` one, tell the user which quota the target has
-    /// now.
     fn finish_quota(&self, old: Quota, saved: Quota, target_quota: TargetQuota) {
         // If the archive of another program has no quota, that says nothing about the saved directory.
         let is_saved_known = self.plan.is_backup || saved.is_limited();
@@ -78,13 +68,12 @@ impl Staging {
         }
     }
 
-    /// Remove the hidden directory, which has the old entries after an exchange.
     async fn remove_old(&self) {
         let Staging { hidden, hidden_path, steps, .. } = self;
         let parent = self.plan.parent.ino;
         let removed = if self.existing == Existing::Refuse {
-            // This restore may delete no files, and has found the target empty. But others may have created files there
-            // since, which are now in the hidden directory. So that directory is removed only if it is empty.
+            // This restore has found the target empty, and may delete no files. But others may have created files there
+            // since, which are now in the hidden directory.
             let command = Command::RemoveDirectory { parent, name: hidden.name.clone(), expected: Some(self.ino()) };
             steps.submit(command).await
         } else {
@@ -103,14 +92,13 @@ impl Staging {
         }
     }
 
-    /// Set the modification time of the directory that contained the hidden one. Removing the hidden directory has
-    /// changed that time. A failure is ignored.
+    /// Removing the hidden directory has changed the modification time of its parent.
     async fn set_parent_mtime(&self, mtime: Option<TimeChange>) {
         let changes = AttributeChanges { mtime, ..AttributeChanges::default() };
         let _ = self.steps.set_attributes(self.plan.parent.ino, changes).await;
     }
 
-    /// Tell the user how to go on if it is unknown whether the tree was published. The hidden directory then stays.
+    /// The hidden directory stays in this case.
     pub(super) fn with_advice_for_unknown_outcome(&self, error: Error) -> Error {
         let path = &self.plan.path;
         let hidden_path = &self.hidden_path;
@@ -126,11 +114,10 @@ impl Staging {
         ))
     }
 
-    /// Delete the tree that was not published, unless `interrupted` comes first. Returns the restore's `error`, with
-    /// the remark that the target has not changed, and with how to delete what is left.
+    /// Delete the tree that was not published, unless `interrupted` comes first. Returns `error` with remarks for the
+    /// user.
     pub(super) async fn discard_tree(&self, error: Error, interrupted: impl Future<Output = ()>) -> Error {
         let path = &self.plan.path;
-        // This future never ends. It only prints its warning while the removal runs.
         let warn_if_slow = async {
             tokio::time::sleep(SILENT_TIME).await;
             (self.warn)("deleting the unfinished copy; Ctrl-C leaves it");
@@ -149,26 +136,22 @@ impl Staging {
         }
     }
 
-    /// Whether the hidden directory is known to be gone.
     pub(in crate::restore) async fn is_deleted(&self) -> bool {
         matches!(self.steps.client.find(&self.hidden_path).await, Ok(None))
     }
 
-    /// The shell command with which the user can delete the hidden directory.
     fn removal_command(&self) -> String {
         format!("`keelfs rm --recursive {}`", bash_word(&self.hidden_path.as_bytes().escape_ascii().to_string()))
     }
 
-    /// Remove the hidden directory with the unfinished tree.
     async fn remove_hidden(&self) -> Result<(), Failure> {
         let client = &self.steps.client;
         let parent = &self.plan.parent;
         let parent_now = client.ask(ask::attributes(parent.ino)).await?;
         remove_entry(client, parent.ino, &self.hidden).await?;
 
-        // Creating and removing the hidden directory has changed the parent's modification time. Put the old time back,
-        // unless others have changed the parent too. A directory's version is the log index of the last change of its
-        // names, and the creation gave both directories the same version.
+        // Put the parent's old time back, unless others have changed the parent too. A directory's version is the log
+        // index of the last change of its names, and the creation gave both directories the same version.
         let is_parent_otherwise_unchanged = parent_now.version == self.hidden.attributes.version;
         if is_parent_otherwise_unchanged {
             self.set_parent_mtime(Some(TimeChange::To(parent.mtime))).await;

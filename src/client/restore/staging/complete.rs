@@ -1,8 +1,4 @@
-//! Takes a restore from its upload to its end.
-//!
-//! Programs must never see a half-restored tree. So the tree is [uploaded into a hidden directory](super), and one
-//! command then *publishes* it: makes it visible at the *target*, the path that is restored. This file waits for the
-//! upload, publishes the tree, and cleans up after a success or a failure.
+//! Waits for the upload of a restore, publishes the tree, and cleans up after a success or a failure.
 
 use super::hidden::Staging;
 use super::plan::Plan;
@@ -21,11 +17,8 @@ pub trait Observer: Send {
 }
 
 impl Staging {
-    /// Wait until `load` has filled the hidden directory, publish the tree, and clean up.
-    ///
-    /// `load` is the upload. It yields the number of restored names, which is returned, and the [`Top`]: the quota,
-    /// expiry and time of the saved directory. If the user interrupts `load`, the hidden directory is deleted. A second
-    /// interruption ends that deletion.
+    /// `load` is the upload. It yields the number of restored names, which is returned. If the user interrupts `load`,
+    /// the hidden directory is deleted. A second interruption ends that deletion.
     pub async fn complete(
         &self,
         load: impl Future<Output = Result<(u64, Top), Error>>,
@@ -55,8 +48,7 @@ impl Staging {
         }
     }
 
-    /// Fail if a database runs in a target that is to be replaced, or a program has locked a file there. The subcommand
-    /// or the library has checked this before the upload too, but an upload can take hours.
+    /// The subcommand or the library has checked this before the upload too, but an upload can take hours.
     async fn check_users(&self) -> Result<(), Error> {
         let Plan { path, tolerated, .. } = &self.plan;
         if self.existing != Existing::Replace || *tolerated == Tolerated::Everybody {

@@ -1,19 +1,16 @@
 //! The hidden directory of a restore: creating it, making its tree visible in one log entry, and cleaning up.
 //!
-//! A restore may fail after hours, and programs must never see a part of its result. So the restored tree is first
-//! uploaded into a hidden directory, and one command then *publishes* it: makes it visible at the *target*, the path
-//! that the user has named. That command depends on the target, for example `/app`:
+//! One [`RestoreStep`] *publishes* the uploaded tree: makes it visible at the target. That command depends on the
+//! target, for example `/app`:
 //!
 //! * If `/app` does not exist, the hidden directory is created beside it, and is *renamed* to `/app`.
 //! * If `/app` is a directory, the hidden directory is created inside it. Then the two directories *exchange* their
-//!   attributes and all their entries other than the hidden directory itself. Afterwards `/app` has the restored
-//!   entries, and the hidden directory has the old entries and is deleted. `/app` remains the same inode for the mounts
-//!   and programs that use it, and even the root can be restored in this way.
+//!   attributes and all their entries other than the hidden directory itself, which is deleted with the old entries.
+//!   `/app` remains the same inode for the mounts and programs that use it, and even the root can be restored in this
+//!   way.
 //! * If `/app` is a directory with entries, a *merge* is tried before an exchange. A merge exchanges only the entries
 //!   that differ, at any depth. A restore with `--missing` is always a merge, which only adds the names that the target
 //!   lacks.
-//!
-//! These commands are [`RestoreStep`]s.
 //!
 //! After a failure, the error says whether the target has changed, and how to delete what is left.
 //!

@@ -1,9 +1,4 @@
-//! Looks at the *target* of a restore, the path that the user has named, before anything is changed.
-//!
-//! Programs must never see a half-restored tree. So the tree is [built in a hidden directory](super), and one command
-//! then *publishes* it at the target. The plan says where that directory goes. For example, if `/app` does not exist,
-//! the hidden directory is created in `/`, and later renamed. If `/app` is a directory, the hidden directory is created
-//! inside it, and the two later *exchange* their entries: all of them, or in a *merge* only those that differ.
+//! Looks at the target before anything is changed, and decides where the hidden directory goes.
 
 use crate::restore::upload::SavedAttributes;
 use crate::restore::users::Tolerated;
@@ -11,7 +6,6 @@ use crate::{Client, Error, ErrorKind, TreePath};
 use keelfs_fs::*;
 use keelfs_proxy::{Failure, ask};
 
-/// What a restore has found at its target before changing anything, and how the restored tree will be put there.
 #[derive(Clone)]
 pub struct Plan {
     /// The path of the target.
@@ -27,13 +21,11 @@ pub struct Plan {
     /// Whether the tree comes from a backup of keelfs or from a snapshot. These record the quota and the expiry of the
     /// saved directory, which replace those of the target. The archive of another program usually records neither.
     pub(super) is_backup: bool,
-    /// Despite which users of the target the restore goes on. In a new plan, that is nobody.
     pub tolerated: Tolerated,
     /// Set if the restored tree is a partial copy of this directory in a snapshot.
     pub(in crate::restore) partial_copy_of: Option<Ino>,
 }
 
-/// How the tree becomes visible.
 #[derive(Clone)]
 pub(super) enum Placement {
     /// The target does not exist. The hidden directory gets this name.
@@ -46,7 +38,6 @@ pub(super) enum Placement {
     },
 }
 
-/// What becomes of the quota of a target that exists.
 #[derive(Clone, Copy)]
 pub(super) enum TargetQuota {
     Kept,
@@ -55,7 +46,7 @@ pub(super) enum TargetQuota {
 }
 
 impl Plan {
-    /// Look at the target. It must be a directory, or a free name in a directory.
+    /// The target must be a directory, or a free name in a directory.
     pub async fn new(client: &Client, path: &TreePath, is_backup: bool) -> Result<Plan, Error> {
         let failed = |failure: Failure| Error::call("restore", path, &failure);
         let mut plan = match client.find(path).await.map_err(failed)? {
@@ -68,8 +59,7 @@ impl Plan {
             None => Plan::for_rename(client, path, is_backup).await?,
         };
 
-        // Knowing the room in the quotas lets an upload that is too large fail early. If the query fails, nothing is
-        // lost, because the publishing command checks the quotas in any case.
+        // The room in the quotas only lets an upload fail early. The publishing command checks the quotas in any case.
         if let Some(ino) = plan.lowest_lasting_quota(client).await.map_err(failed)? {
             plan.space = client.ask(ask::space(ino)).await.ok();
         }
@@ -84,7 +74,6 @@ impl Plan {
     ) -> Result<Plan, Failure> {
         // A client with a scoped certificate sees its directory as the root, whose quota it may not change.
         let is_top_of_scope = || client.proxy.nodes().is_scoped() && target.ino == Ino::ROOT;
-        // The archive of another program usually records no quota.
         let quota = if !is_backup || is_top_of_scope() { TargetQuota::Kept } else { TargetQuota::Replaced };
         let old = read_attributes(client, &target).await?;
         let entries = client.entries(target.ino, usize::MAX).await?;
@@ -121,8 +110,8 @@ impl Plan {
         })
     }
 
-    /// The lowest directory above the restored files whose quota the restore does not replace. That quota and those
-    /// above it will apply to the restored tree. `None`: the target is the root, and gets a new quota.
+    /// The lowest directory above the restored files whose quota the restore does not replace. `None`: the target is
+    /// the root, and gets a new quota.
     async fn lowest_lasting_quota(&self, client: &Client) -> Result<Option<Ino>, Failure> {
         match self.placement {
             Placement::Rename(_) | Placement::Exchange { quota: TargetQuota::Kept, .. } => Ok(Some(self.parent.ino)),
@@ -133,10 +122,8 @@ impl Plan {
         }
     }
 
-    /// After a restore, programs may still have replaced or deleted files open, and so not see the restored ones. The
-    /// returned filter selects such files, so that the caller can ask which mounts still use them.
-    ///
-    /// `is_former_path`: the target is the path at which the tree was saved.
+    /// Selects the files that the restore replaces or deletes. `is_former_path`: the target is the path at which the
+    /// tree was saved.
     pub fn deleted_files_filter(&self, is_former_path: bool) -> DeletedFilesFilter {
         match self.placement {
             // Here `parent` is the target itself.
@@ -150,7 +137,6 @@ impl Plan {
     }
 }
 
-/// The mode, the owner and the extended attributes of a directory in the cluster.
 pub(super) async fn read_attributes(client: &Client, found: &Attributes) -> Result<SavedAttributes, Failure> {
     let xattrs = client.ask(ask::details(found.ino)).await?.xattrs;
     let changes = AttributeChanges {

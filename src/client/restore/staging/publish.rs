@@ -1,13 +1,4 @@
-//! *Publishes* a restored tree. So that programs never see a part of it, the tree was [built in a hidden
-//! directory](super). Now one command makes it visible at the *target*, the path that is restored.
-//!
-//! * If the target does not exist, the hidden directory is *renamed* to it.
-//! * Otherwise the hidden directory is inside the target. A *merge* swaps only those entries of the two that differ, at
-//!   any depth. If the target is empty, or the nodes refuse the merge, an *exchange* swaps all entries.
-//! * A restore with `--missing` *only adds* the names that an existing target lacks. That is always a merge.
-//!
-//! These commands are [`RestoreStep`]s. They identify the hidden directory by its parent `directory`, its `name` there,
-//! and its inode `inner`.
+//! Publishes a restored tree by a [rename, an exchange or a merge](super).
 
 use super::hidden::Staging;
 use super::plan::{Placement, TargetQuota, read_attributes};
@@ -17,7 +8,6 @@ use crate::{Error, ErrorKind};
 use keelfs_fs::*;
 use keelfs_proxy::Failure;
 
-/// A restore that has failed, and what has become of its target.
 pub(super) enum FailedRestore {
     TargetUnchanged(Error),
     /// The publishing command got no reply, so the tree may have become visible after all.
@@ -25,7 +15,6 @@ pub(super) enum FailedRestore {
 }
 
 impl Staging {
-    /// Make the tree visible.
     pub(super) async fn publish(&self, top: &Top) -> Result<(), FailedRestore> {
         let published = match &self.plan.placement {
             Placement::Rename(to) => self.rename(to, top.quota).await,
@@ -39,7 +28,6 @@ impl Staging {
         })
     }
 
-    /// The error for the user if the publishing has failed.
     fn explain(&self, failure: &Failure) -> Error {
         let path = &self.plan.path;
         let why = match failure {
@@ -64,7 +52,6 @@ impl Staging {
         Error::other(format!("cannot restore {path}: {why}"))
     }
 
-    /// Give the hidden directory the saved `quota`, and then the target's name, `to`.
     async fn rename(&self, to: &Name, quota: Quota) -> Result<(), Failure> {
         let directory = self.plan.parent.ino;
         let name = self.hidden.name.clone();
@@ -76,13 +63,12 @@ impl Staging {
         self.steps.submit(Command::Restore(RestoreStep::Rename { directory, name, inner, to: to.clone() })).await
     }
 
-    /// Add the names that the existing target lacks. The target keeps its quota. If the merge is refused, no exchange
-    /// may follow, because it would remove the existing names.
+    /// If the merge is refused, no exchange may follow, because it would remove the existing names.
     async fn add_missing_names(&self) -> Result<(), Failure> {
         self.merge(None).await
     }
 
-    /// Replace the entries of the existing target. Without a `new_quota`, the target keeps its own.
+    /// Without a `new_quota`, the target keeps its own.
     async fn replace_entries(&self, new_quota: Option<Quota>) -> Result<(), Failure> {
         self.preserve_nightly_records().await?;
         // No exchange may follow, because it would remove what the copy lacks.
@@ -106,10 +92,9 @@ impl Staging {
         self.exchange(new_quota).await
     }
 
-    /// The root has extended attributes that record the nightly backups, and these must survive the restore. The target
-    /// will get the attributes of the hidden directory, so copy the records there.
+    /// The root's records of the nightly backup must survive the restore, but the target will get the attributes of the
+    /// hidden directory.
     async fn preserve_nightly_records(&self) -> Result<(), Failure> {
-        // The target exists, so it is the `parent` of the hidden directory.
         let target_now = read_attributes(&self.steps.client, &self.plan.parent).await?;
         copy_records(&self.steps.client, target_now.xattrs, self.ino()).await
     }

@@ -1,12 +1,4 @@
 //! Takes the items of the archives one by one, and finishes the uploaded tree after the last archive.
-//!
-//! An [upload](super) builds a restored tree below a hidden directory, which later becomes visible at the *target* of
-//! the restore. The upload may read several archives: a full backup, and then its incremental backups. An archive has a
-//! *member* for each name. The commands for the members are sent by *tasks*, many of which run at a time.
-//!
-//! The directories get their attributes only after the last archive. If they had them earlier, new entries would
-//! inherit from them, and change their times. The deadlines of expiring inodes are set last of all, because nothing may
-//! expire during the upload.
 
 use super::attributes::{SavedAttributes, Top, invalid};
 use super::names::IfFile;
@@ -19,19 +11,16 @@ use keelfs_fs::*;
 use std::collections::HashMap;
 
 impl Upload {
-    /// Start the tasks for the next item of an archive: a member, or a piece of the last member's data.
     pub async fn add(&mut self, item: Item) -> Result<(), Failed> {
         let (member, data) = match item {
             Item::Data { offset, bytes } => return self.write(offset, bytes).await,
             Item::Member(member, data) => (member, data),
         };
-        // A new member begins, so the data of the previous one is complete.
         self.close_file().await?;
         let node = match &member.kind {
             MemberKind::Directory { names } => {
                 let directory = self.ensure_directory(&member.path, IfFile::Replace).await?;
                 self.directories[directory].metadata = SavedAttributes::of(&member);
-                // Only in an incremental backup does a directory list its names.
                 if let Some(names) = names {
                     self.remove_unlisted(directory, names).await?;
                 }
@@ -69,14 +58,9 @@ impl Upload {
         Ok(top)
     }
 
-    /// Take the quota and the expiry out of the attributes that the hidden directory gets, and return them for the
-    /// target. On the hidden directory, the expiry could take effect before the tree is visible.
-    ///
-    /// The modification time is returned too, so that the caller can set it last. The hidden directory may be inside
-    /// the target, and removing it from there changes the target's time.
+    /// Take the quota and the expiry out of the attributes that the hidden directory gets.
     fn split_off_target_attributes(&mut self) -> Result<Top, Failed> {
         let SavedAttributes { changes, xattrs } = &mut self.directories[TOP].metadata;
-        // An error names the path within the archive, which is empty for the top directory.
         let quota = steps::quota(xattrs).map_err(invalid(b""))?;
         let expiry = steps::expiry(xattrs).map_err(invalid(b""))?;
         xattrs
@@ -86,8 +70,7 @@ impl Upload {
 
     /// Start a task for each directory, which sets its attributes. Returns the deadlines of all inodes that remain.
     ///
-    /// Each task first removes the *ephemeral* files in its directory. Such a file exists only as long as the session
-    /// that owns it, and sessions are not restored. These files were uploaded nevertheless, because later members may
+    /// Each task first removes the ephemeral files in its directory. They were uploaded only because later members may
     /// link to them or replace them.
     async fn finish_directories(&mut self) -> Result<HashMap<Ino, ExpiryChange>, Failed> {
         let mut deadlines = HashMap::new();

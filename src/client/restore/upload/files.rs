@@ -1,12 +1,4 @@
-//! Creates the *files* of an upload, which are all inodes but directories, and their hard links.
-//!
-//! An [upload](super) builds a restored tree, from archives or from a snapshot. It enters each file and name in memory
-//! at once, and starts a *task* that sends the commands to the cluster. Many tasks run at a time, so a file may be
-//! needed before it has an inode number. A file is therefore known by its position in `Upload::files`. Its inode number
-//! is a [`Created`]: a cell that the creating task sets, and for which the other tasks wait.
-//!
-//! A new name may replace an earlier file. The upload then waits for that file's `last_task`, and the new task unlinks
-//! the name first (`make_free`).
+//! Creates the files of an upload, and their hard links.
 //!
 //! A small file of an archive is created together with its data. The data of a larger one follows in pieces, and the
 //! file is *open* meanwhile: each piece gets a task, and a last task sets the attributes. A file of a snapshot shares
@@ -25,8 +17,7 @@ use tokio::sync::SetOnce;
 use tokio_util::task::TaskTracker;
 
 impl Upload {
-    /// Create anything but a directory. `data` is the whole content of a small regular file. If a regular file comes
-    /// without `data`, its content follows in further items, and the file becomes the open file.
+    /// Create anything but a directory. A regular file that comes without `data` becomes the open file.
     pub(super) async fn make_file(&mut self, member: Member, node: NewNode, data: Option<Bytes>) -> Result<(), Failed> {
         let mut metadata = SavedAttributes::of(&member);
         let Member { path, kind, .. } = member;
@@ -38,8 +29,8 @@ impl Upload {
         let ino = Created::default();
         let file = self.push_file(ino.clone(), data_bytes, expiry);
 
-        // The content follows in pieces. Writing them changes the times, and removes the extended attribute with the
-        // file's capabilities. So keep the attributes for `close_file`, which sets them after the writes.
+        // Writing the pieces changes the times, and removes the extended attribute with the file's capabilities. So
+        // `close_file` sets the attributes.
         if let MemberKind::File(content) = kind
             && data.is_none()
         {
@@ -55,8 +46,6 @@ impl Upload {
         let steps = self.steps.clone();
         let task = async move {
             let at = new_name.make_free(&steps).await?;
-            // Nothing may expire during the upload, so the saved deadline is set only at its end. Until then,
-            // `make_expiring` gives the file a provisional deadline, which keeps the file out of snapshots.
             let made = match expiry {
                 Some(_) => steps.make_expiring(at, node, metadata.changes, data).await?,
                 None => steps.make(at, node, metadata.changes, data).await?.ino,
@@ -92,11 +81,10 @@ impl Upload {
         Ok(())
     }
 
-    /// Add a copy of the inode `source` of a snapshot. For a directory, this only creates the directory, and remembers
-    /// `metadata` for the end of the upload.
+    /// Add a copy of the inode `source` of a snapshot.
     ///
-    /// The copy of a file shares the data of the source. Unlike a write, sharing keeps the modification time, so the
-    /// copy can get its times at its creation. Snapshots leave out the files that expire, so a copy needs no deadline.
+    /// Unlike a write, sharing keeps the modification time, so the copy can get its times at its creation. Snapshots
+    /// leave out the files that expire, so a copy needs no deadline.
     pub async fn share(
         &mut self,
         path: Vec<u8>,
@@ -147,7 +135,6 @@ impl Upload {
         self.add_name(path, file).await
     }
 
-    /// Start a task that adds `path` as a hard link to the file at this position.
     async fn add_name(&mut self, path: &[u8], file: usize) -> Result<(), Failed> {
         let new_name = self.name_file(path, file).await?;
         let ino = self.files[file].ino.clone();

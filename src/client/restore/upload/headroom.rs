@@ -1,24 +1,21 @@
-//! The limits of an upload, and the messages for a tree that exceeds them.
-//!
-//! An [upload](super) builds a restored tree in a hidden directory. At the end, one command makes the tree visible at
-//! the *target*, the path that is restored. That command is refused if the tree exceeds a quota, or if the command
-//! would have to move too many names. An upload can take hours, so it counts what it creates, and fails early.
+//! The limits of an upload, and the messages for a tree that exceeds them. An upload can take hours, so it counts what
+//! it creates, and fails early.
 
 pub const TOO_MANY_NAMES: &str =
     "too many names are directly in the target and in what replaces it; restore it into a new directory";
 pub const ABOVE_QUOTA: &str =
     "it holds more than a quota above it allows; raise that (see `keelfs quota`), or restore elsewhere";
 
-/// How much more an upload may create. With more, the command that makes the tree visible would be refused.
+/// How much more an upload may create. With more, the publishing command would be refused.
 #[derive(Clone, Copy)]
 pub struct Headroom {
-    /// The room for the names directly in the hidden directory. If the target exists, one log entry must move these
-    /// names into it, and its old names out. Each name counts for its length plus [`EXCHANGED_NAME_BYTES`].
+    /// The room for the names directly in the hidden directory. Each name counts for its length plus
+    /// [`EXCHANGED_NAME_BYTES`].
     ///
     /// [`EXCHANGED_NAME_BYTES`]: keelfs_base::limits::EXCHANGED_NAME_BYTES
     pub name_bytes: usize,
-    /// The room in the quota of files. Each new name counts as one.
+    /// Each new name counts as one.
     pub files: u64,
-    /// The room in the quota of bytes. Quotas count a file with hard links once for each name.
+    /// Quotas count a file with hard links once for each name.
     pub bytes: u64,
 }

@@ -1,15 +1,13 @@
-//! Builds the restored tree below a hidden directory, with many commands in flight.
+//! An *upload* builds the restored tree below the hidden directory, from archives or from a snapshot, with many
+//! commands in flight.
 //!
-//! The tree comes from archives or from a snapshot. After the upload, one command makes it visible at the *target* of
-//! the restore. If the target exists, the hidden directory is inside it, and otherwise beside it.
+//! Each name is entered in memory at once, and a [task](super::tasks) creates it in the cluster later. For example, an
+//! archive has the directory `d`, and then the file `d/f`. Both tasks start at once, but the second one waits until the
+//! first has learned the inode number of `d`.
 //!
-//! An archive has a *member* for each name, and each member becomes a [task](super::tasks) that sends its commands. For
-//! example, an archive has the directory `d`, and then the file `d/f`. Both tasks start at once, but the second one
-//! waits until the first has learned the inode number of `d`.
-//!
-//! The upload keeps all names that it has created in memory, and resolves paths only there. So members may come in any
-//! order, and no path in an archive can lead out of the hidden directory. A later member may replace an earlier name,
-//! and an incremental backup may delete names. These rules order the tasks:
+//! The upload resolves paths only in memory. So members may come in any order, and no path in an archive can lead out
+//! of the hidden directory. A later member may replace an earlier name, and an increment may delete names. These rules
+//! order the tasks:
 //!
 //! 1. A task waits until the inodes that it needs exist: its directory, and the file to which it links or writes.
 //! 2. A file gets its times after its data, because writing changes them.

@@ -1,13 +1,4 @@
-//! Adds, replaces and removes the names of an [*upload*](super), which builds a restored tree below a hidden directory.
-//!
-//! Many commands are in flight at once. So a name is entered in memory first, and a task creates it in the cluster
-//! later. In memory, a file or a directory is known by its *position* in the upload's list of files or of directories.
-//!
-//! For example, for the file `a/b`, the directory `a` is created if it is missing, and `b` is entered into it. The
-//! caller gets a [`NewName`], with which its task waits until `a` exists in the cluster.
-//!
-//! An upload may read several archives, and an earlier one may have a file `a/b` too. The tasks on the earlier file
-//! must then end first, and the caller's task unlinks that file before it creates the new one.
+//! Adds, replaces and removes the names of an upload, and creates its directories.
 
 use super::attributes::SavedAttributes;
 use super::headroom::{ABOVE_QUOTA, Headroom, TOO_MANY_NAMES};
@@ -35,7 +26,6 @@ pub(super) struct NewName {
 /// What a name refers to in the cluster, before its task runs.
 enum NameState {
     Free,
-    /// The task must first unlink this earlier file.
     TakenByFile,
 }
 
@@ -47,7 +37,7 @@ pub(super) enum IfFile {
 }
 
 impl NewName {
-    /// Wait until the directory exists, and remove the file that still has the name. Returns the name, now free.
+    /// Wait until the directory exists, and remove the file that still has the name.
     pub(super) async fn make_free(self, steps: &StepSender) -> Result<Location, Failure> {
         let location = Location { parent: *self.parent.wait().await, name: self.name };
         match self.state {
@@ -70,7 +60,6 @@ impl Upload {
     /// The position of the directory at this path. It is created if it is missing, and so are those above it.
     pub(super) async fn ensure_directory(&mut self, path: &[u8], if_file: IfFile) -> Result<usize, Failed> {
         let mut at = TOP;
-        // `path[..end]` is the path up to and including `name`.
         let mut end = 0;
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
             let slash = usize::from(end > 0);
@@ -85,8 +74,7 @@ impl Upload {
                         "it is a file or a symbolic link, and the archive has names below it",
                     ));
                 }
-                // This directory is missing, and so are all in `rest`. Limit how many directories a single path in the
-                // archive can create.
+                // Limit how many directories a single path in the archive can create.
                 _ if rest.len() > PATH_BYTES_MAX => return Err(Failed::because(path, TOO_DEEP)),
                 _ => self.make_directory(at, &path[..end]).await?,
             };
@@ -94,7 +82,7 @@ impl Upload {
         Ok(at)
     }
 
-    /// Start a task that creates a directory in the directory at the position `parent`. Returns the new position.
+    /// Returns the position of the new directory.
     async fn make_directory(&mut self, parent: usize, path: &[u8]) -> Result<usize, Failed> {
         let directory = self.directories.len();
         let ino = Created::default();
@@ -105,7 +93,6 @@ impl Upload {
         let steps = self.steps.clone();
         let task = async move {
             let at = new_name.make_free(&steps).await?;
-            // The directory gets its attributes only after the last archive, and has no data.
             let made = steps.make(at, NewNode::Directory, AttributeChanges::default(), Bytes::new()).await?;
             let _ = ino.set(made.ino);
             Ok(())
@@ -114,16 +101,14 @@ impl Upload {
         Ok(directory)
     }
 
-    /// Enter a child into its parent in memory, under the last name of this path. The caller's task creates the name.
+    /// Enter a child into its parent in memory, under the last name of this path.
     async fn insert_entry(&mut self, parent: usize, path: &[u8], child: Child) -> Result<NewName, Failed> {
         let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-        // The name is invalid if the path is empty, which means that a file is to be the top of the tree.
+        // The name is invalid if the path is empty.
         let valid = Name::new(name).map_err(|_| Failed::because(path, "the top of an archive must be a directory"))?;
         let old = self.directories[parent].entries.insert(name.into(), child);
         if old.is_some() {
-            // Stop checking the limits early (see `use_headroom`). What the replaced child has used is not given back,
-            // so the check could refuse a tree that fits. The command that makes the tree visible still checks the
-            // limits.
+            // What the replaced child has used is not given back, so the early check could refuse a tree that fits.
             self.headroom = None;
         }
         self.use_headroom(parent, name, child).map_err(|why| Failed::because(path, why))?;
@@ -133,8 +118,7 @@ impl Upload {
         }
     }
 
-    /// Begin to remove `old`, the child that has had this name so far. A directory is removed at once, with its
-    /// content. The unlink of a file is left to the caller's task.
+    /// A directory is removed at once, with its content. The unlink of a file is left to the caller's task.
     async fn begin_removal(&mut self, parent: usize, name: Name, old: Child) -> Result<NewName, Failed> {
         let parent = self.directories[parent].ino.clone();
         let state = match old {
@@ -154,8 +138,7 @@ impl Upload {
         Ok(NewName { parent, name, state })
     }
 
-    /// In an incremental backup, a directory lists all its `names`. Remove the directory's other entries, because they
-    /// were deleted after the previous backup.
+    /// Remove the entries that an increment does not list, because they were deleted after the previous backup.
     pub(super) async fn remove_unlisted(&mut self, directory: usize, names: &[ListedName]) -> Result<(), Failed> {
         let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
         let deleted: Vec<_> =
@@ -171,9 +154,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Subtract a new name from the *headroom*: how much more the upload may create, before the command that makes the
-    /// tree visible would be refused. That command must respect the quotas, and must fit the names of the top directory
-    /// into one log entry. The error says which limit the name exceeds.
+    /// The error says which limit the new name exceeds.
     fn use_headroom(&mut self, parent: usize, name: &[u8], child: Child) -> Result<(), &'static str> {
         let Some(Headroom { name_bytes, files, bytes }) = &mut self.headroom else { return Ok(()) };
         if parent == TOP {
@@ -187,10 +168,8 @@ impl Upload {
     }
 }
 
-/// Remove the directory `ino` with its content.
 async fn remove_directory(client: &Client, parent: &Created, name: &Name, ino: &Created) -> Result<(), Failure> {
     let attributes = client.ask(ask::attributes(*ino.wait().await)).await?;
-    // The cookie is a position in a listing, which the removal does not use.
     let entry = DirectoryEntry { name: name.clone(), cookie: 0, attributes };
     remove_entry(client, *parent.wait().await, &entry).await
 }

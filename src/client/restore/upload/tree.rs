@@ -1,11 +1,7 @@
 //! What an upload remembers: all names and inodes that it has created, or is creating.
 //!
-//! An *upload* builds a restored tree below a hidden directory, which one command later makes visible. Each name in an
-//! archive becomes a *task* that sends its commands, and many tasks run at once. The parent module has the numbered
-//! [rules](super) that order the tasks.
-//!
-//! Paths are resolved only in this tree in memory, and never in the cluster. An inode is entered here before its task
-//! has created it. So the tree refers to inodes by their positions in two lists, and learns their numbers later.
+//! An inode is entered here before its task has created it. So the tree refers to inodes by their *positions* in two
+//! lists, and learns their numbers later.
 
 use super::attributes::SavedAttributes;
 use super::headroom::Headroom;
@@ -26,20 +22,17 @@ pub(super) type Created = Arc<SetOnce<Ino>>;
 /// Fills the hidden directory. Call [`Upload::add`] for each item, [`Upload::end_archive`] after each archive, and
 /// [`Upload::finish`] after the last one.
 pub struct Upload {
-    /// Sends the commands that create and change the inodes.
     pub(super) steps: StepSender,
     pub(super) tasks: Tasks,
-    /// All directories so far, including those that were removed again. The first one is the hidden directory.
+    /// All directories so far, including those that were removed again.
     pub(super) directories: Vec<Directory>,
     /// All other inodes so far, including those that were removed again.
     pub(super) files: Vec<File>,
     pub(super) open: Option<OpenFile>,
-    /// How much more the upload may create, for example within the quotas. `None`: these limits are checked only when
-    /// the tree becomes visible.
+    /// `None`: the limits are checked only when the tree is published.
     pub(super) headroom: Option<Headroom>,
 }
 
-/// What a name refers to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Child {
     /// A position in [`Upload::directories`].
@@ -60,9 +53,8 @@ pub(super) struct Directory {
 /// Any inode that is no directory.
 pub(super) struct File {
     pub(super) ino: Created,
-    /// The number of the newest task that creates, completes or links this inode, or 0 until the first such task has
-    /// started. A name of the file may be removed only after all these tasks have ended. Waiting for the newest one is
-    /// enough, because [`Tasks::wait_for`] waits for all earlier tasks too.
+    /// The number of the newest task that creates, completes or links this inode; 0 before the first one. Waiting for
+    /// it is enough before a name is removed, because [`Tasks::wait_for`] waits for all earlier tasks too.
     pub(super) last_task: u64,
     /// The size of its data, which counts for quotas.
     pub(super) bytes: u64,
@@ -88,7 +80,7 @@ impl Upload {
         Upload { steps, tasks: Tasks::default(), directories: vec![top], files: Vec::new(), open: None, headroom }
     }
 
-    /// Remember a file, and return its position.
+    /// Returns the file's position.
     pub(super) fn push_file(&mut self, ino: Created, bytes: u64, expiry: Option<ExpiryChange>) -> usize {
         self.files.push(File { ino, last_task: 0, bytes, expiry });
         self.files.len() - 1
