@@ -1,11 +1,7 @@
-//! Converts access control lists between their text in archives and the bytes that Linux stores.
-//!
-//! The text is that of acl(5), with one entry on each line. An entry such as `user:1000:rw-` has a *class*, an id, and
-//! permissions. Without the id, `user::rw-` applies to the owner of the file.
+//! Converts access control lists between their text in archives, that of acl(5), and the bytes that Linux stores.
 //!
 //! The stored form is a version, and then eight bytes for each entry: the *tag* and the permissions with 16 bits each,
-//! and the id with 32 bits, all in little-endian order. The tag combines the class with whether the entry has an id.
-//! `fs/commands/acl/list.rs` reads that form.
+//! and the id with 32 bits, all in little-endian order. `fs/commands/acl/list.rs` reads that form.
 
 use super::record::number;
 use super::types::Result;
@@ -14,9 +10,7 @@ use std::process::Command;
 
 const VERSION: [u8; 4] = 2_u32.to_le_bytes();
 const ENTRY_BYTES: usize = 8;
-/// The id in an entry that names no user or group.
 const NO_ID: u32 = u32::MAX;
-/// The bit and the letter of each permission.
 const PERMISSIONS: [(u8, char); 3] = [(4, 'r'), (2, 'w'), (1, 'x')];
 
 // The tags, which say to whom an entry applies.
@@ -51,16 +45,15 @@ struct Entry {
 }
 
 impl Entry {
-    /// The stored form. The tag and the permissions fit into their low bytes, so their high bytes are 0.
+    /// The tag and the permissions fit into their low bytes.
     fn encode(&self) -> [u8; ENTRY_BYTES] {
         let id = self.id.to_le_bytes();
         [self.tag, 0, self.permissions, 0, id[0], id[1], id[2], id[3]]
     }
 }
 
-/// The text of a stored list, with users and groups as numbers. The list is expected to be valid, because the file
-/// system has checked it when it was stored. `None`: the list has fewer than the four bytes of the version, or has a
-/// tag that is not in [`CLASSES`].
+/// The text of a stored list, with users and groups as numbers. The file system has checked the list when it was
+/// stored. `None`: the list is too short, or has an unknown tag.
 pub fn text(list: &[u8]) -> Option<Vec<u8>> {
     let mut text = String::new();
     let (entries, _) = list.get(VERSION.len()..)?.as_chunks::<ENTRY_BYTES>();
@@ -83,7 +76,6 @@ pub struct AclParser {
 }
 
 impl AclParser {
-    /// Convert the text of a list to the stored form.
     pub fn parse(&mut self, text: &[u8]) -> Result<Vec<u8>> {
         let mut entries = Vec::new();
         for line in String::from_utf8_lossy(text).split(['\n', ',']) {
@@ -108,8 +100,8 @@ impl AclParser {
         Ok(VERSION.into_iter().chain(entries.iter().flat_map(Entry::encode)).collect())
     }
 
-    /// Parse one entry. `who`, the user or group, may be a name: GNU tar writes `user:ann:rw-`. bsdtar appends the id,
-    /// as in `user:ann:rw-:1000`, which is then used instead of the name. An entry without `who` may be `other:r--`.
+    /// GNU tar writes `user:ann:rw-`. bsdtar appends the id, as in `user:ann:rw-:1000`. An entry without `who` may be
+    /// `other:r--`.
     fn parse_entry(&mut self, line: &str) -> Result<Entry> {
         let invalid = || format!("its ACL has the invalid entry {line:?}");
         let parts: Vec<&str> = line.split(':').collect();
@@ -137,7 +129,6 @@ impl AclParser {
         Ok(Entry { tag: class.tag_with_id, permissions, id })
     }
 
-    /// The id of the user or the group with this name. `class` is `user` or `group`.
     fn look_up(&mut self, class: &'static str, name: &str) -> Result<u32> {
         if let Some(id) = self.ids.get(&(class, name.to_owned())) {
             return Ok(*id);
@@ -151,8 +142,8 @@ impl AclParser {
     }
 }
 
-/// Ask getent(1) for the id of a user or group. A statically linked program cannot look up the users of a directory
-/// service such as LDAP by itself, but getent can.
+/// A statically linked program cannot look up the users of a directory service such as LDAP by itself, but getent(1)
+/// can.
 fn getent_id(database: &str, name: &str) -> Option<u32> {
     let output = Command::new("getent").args(["--", database, name]).output().ok()?;
     // The line begins with `NAME:PASSWORD:ID:`.

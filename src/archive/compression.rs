@@ -1,8 +1,7 @@
 //! Compressed archives: gzip, zstd and xz.
 //!
-//! For a new archive, its name chooses the compression: `a.tar.zst` gets zstd. An archive that is read may come from a
-//! pipe and have no name, so its first bytes, the *magic*, show the compression. Some other formats are recognized too,
-//! but only so that an error can name the program that handles them.
+//! For a new archive, its name chooses the compression. An archive that is read may come from a pipe, so its first
+//! bytes show the compression.
 
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
@@ -11,21 +10,18 @@ use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
 use std::path::Path;
 use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode::ZSTD_error_frameParameter_windowTooLarge;
 
-/// The level of compression for xz. The default of xz(1), 6, is several times slower, and saves only a few percent.
+/// The default of xz(1), 6, is several times slower, and saves only a few percent.
 const XZ_PRESET: u32 = 3;
-/// The most memory for the decompression of xz, in KiB: 2 GiB. A file of xz's highest preset needs only 65 MiB.
+/// 2 GiB. A file of xz's highest preset needs only 65 MiB.
 const XZ_MEMORY_KIB_MAX: u32 = 2 << 20;
-/// A zstd decoder keeps a window of past data in memory. The largest window that is accepted has 2 to this power bytes.
-/// That is the most that the zstd library allows: 1 GiB on machines with 32 bits, and otherwise 2 GiB, which is enough
-/// for files from `zstd --long=31`.
+/// The most that the zstd library allows. 31 bits are enough for files from `zstd --long=31`.
 const ZSTD_WINDOW_BITS_MAX: u32 = if usize::BITS < 64 { 30 } else { 31 };
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// A format that this program neither reads nor writes.
+/// A format that is recognized only so that an error can name the program that handles it.
 struct OtherFormat {
     program: &'static str,
     suffix: &'static str,
-    /// The first bytes of its files.
     magic: &'static [u8],
 }
 
@@ -50,7 +46,6 @@ pub enum Compression {
 
 type Output<'a> = Box<dyn Write + Send + 'a>;
 
-/// Compresses what is written to it.
 pub enum Encoder<'a> {
     None(Output<'a>),
     Gzip(GzEncoder<Output<'a>>),
@@ -89,7 +84,6 @@ impl Compression {
 }
 
 impl<'a> Encoder<'a> {
-    /// Write the end of the compressed stream.
     pub fn finish(self) -> io::Result<Output<'a>> {
         match self {
             Encoder::None(out) => Ok(out),
@@ -119,12 +113,11 @@ impl Write for Encoder<'_> {
     }
 }
 
-/// A reader of the decompressed input. An input without the magic of gzip, zstd or xz is passed through unchanged.
+/// An input that is not gzip, zstd or xz is passed through unchanged.
 pub fn decoded(mut input: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Send>> {
     const MAGIC_BYTES_MAX: u64 = 6;
     let mut magic = Vec::new();
     input.by_ref().take(MAGIC_BYTES_MAX).read_to_end(&mut magic)?;
-    // Put these bytes back in front of the input.
     let input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(magic.clone()).chain(input));
 
     Ok(match magic[..] {
@@ -134,7 +127,6 @@ pub fn decoded(mut input: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Sen
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
             buffered(Frames::new(input, open_zstd_frame, zstd::Decoder::finish)?)
         }
-        // xz
         [0xfd, b'7', b'z', b'X', b'Z', 0] => {
             let allows_several_streams = true;
             buffered(XzReader::new_mem_limit(input, allows_several_streams, XZ_MEMORY_KIB_MAX))
@@ -149,24 +141,20 @@ fn open_zstd_frame<R: BufRead>(input: R) -> io::Result<zstd::Decoder<'static, R>
     Ok(decoder)
 }
 
-/// Whether a decoder has failed for lack of memory, or at its limit of memory.
 pub fn needs_too_much_memory(error: &io::Error) -> bool {
-    // zstd reports a window above its limit with an error code of its own. Other errors show the cause by their kind.
     match error.get_ref().and_then(|inner| inner.downcast_ref::<zstd::Error>()) {
         Some(of_zstd) => of_zstd.is(ZSTD_error_frameParameter_windowTooLarge),
         None => error.kind() == io::ErrorKind::OutOfMemory,
     }
 }
 
-/// Decodes an input that consists of several compressed streams, which zstd calls frames, one after the other.
+/// Decodes several compressed streams, which zstd calls frames, one after the other.
 ///
 /// Zeros may follow each stream, because bsdtar pads what it writes into a pipe. A library's decoder for several
-/// streams would take the zeros for a damaged next stream. So each stream gets a decoder `D` of its own, which owns the
-/// input `R` until the stream ends. The zeros are skipped between two decoders.
+/// streams would take the zeros for a damaged next stream. So each stream gets a decoder of its own.
 struct Frames<R, D> {
     /// `None`: the input has ended.
     decoder: Option<D>,
-    /// Creates the decoder for the next stream of the input.
     open: fn(R) -> io::Result<D>,
     /// Returns the rest of the input, after a stream has ended.
     close: fn(D) -> R,
@@ -187,7 +175,6 @@ impl<R: BufRead, D: Read> Read for Frames<R, D> {
                 return Ok(length);
             }
 
-            // This stream has ended. Skip the zeros after it, and open the next stream if there is one.
             let Some(mut input) = self.decoder.take().map(self.close) else { break };
             while input.fill_buf()?.first() == Some(&0) {
                 input.consume(1);
@@ -204,7 +191,6 @@ fn buffered(decoder: impl Read + Send + 'static) -> Box<dyn Read + Send> {
     Box::new(BufReader::with_capacity(BUFFER_BYTES, decoder))
 }
 
-/// The program that has written a file with these first bytes, if its format is one that this program does not read.
 pub fn other_program(first: &[u8]) -> Option<&'static str> {
     OTHER_FORMATS.iter().find(|format| first.starts_with(format.magic)).map(|format| format.program)
 }

@@ -1,7 +1,4 @@
 //! The values of a tar header's type flag.
-//!
-//! Most flags say which kind of *member* the header describes: a file, a directory, a link. Others mark a header whose
-//! data is further information on the next member, or on the whole archive.
 
 pub const FILE: u8 = b'0';
 /// A regular file in v7, the oldest format of tar.
@@ -14,15 +11,15 @@ pub const DIRECTORY: u8 = b'5';
 pub const FIFO: u8 = b'6';
 /// A rare variant of a regular file, which is read like one.
 pub const CONTIGUOUS_FILE: u8 = b'7';
-/// The data has records of the form `key=value` that describe the next member.
+/// The data has records that describe the next member.
 pub const EXTENDED: u8 = b'x';
 /// As [`EXTENDED`], in archives from Solaris.
 pub const SOLARIS_EXTENDED: u8 = b'X';
 /// The data has records that describe the archive, or all later members.
 pub const GLOBAL: u8 = b'g';
-/// The data is the name of the next member, which is too long for that member's header.
+/// The data is the name of the next member.
 pub const GNU_LONG_NAME: u8 = b'L';
-/// The data is the target of the next member, a link, and is too long for that member's header.
+/// The data is the link target of the next member.
 pub const GNU_LONG_LINK: u8 = b'K';
 /// A directory whose data lists its names.
 pub const GNU_DUMPDIR: u8 = b'D';
@@ -30,5 +27,4 @@ pub const GNU_DUMPDIR: u8 = b'D';
 pub const GNU_SPARSE: u8 = b'S';
 /// In an archive that is split into several files, its volumes: the rest of a file that began in the previous volume.
 pub const GNU_CONTINUATION: u8 = b'M';
-/// The label of the archive.
 pub const GNU_LABEL: u8 = b'V';

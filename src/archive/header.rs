@@ -1,13 +1,12 @@
-//! The header: the block of 512 bytes that begins each *member* of a tar archive, such as a file or a directory.
+//! The header: the block that begins each member.
 //!
 //! Its fields have fixed places. A text ends with a NUL unless it fills its field, and a number is written in octal
-//! digits: the mode 644 is `0000644\0`. One byte, the type flag, says what follows the header.
+//! digits: the mode 644 is `0000644\0`.
 
 use std::ops::Range;
 
 pub const BLOCK_BYTES: usize = 512;
 
-/// The place of a field in the block.
 pub type Field = Range<usize>;
 pub const NAME: Field = 0..100;
 pub const MODE: Field = 100..108;
@@ -29,7 +28,6 @@ const USTAR: &[u8] = b"ustar\x0000";
 pub struct Header(pub [u8; BLOCK_BYTES]);
 
 impl Header {
-    /// A header of this type, whose numbers are 0.
     pub fn new(flag: u8) -> Header {
         let mut header = Header([0; BLOCK_BYTES]);
         header.0[FLAG] = flag;
@@ -46,7 +44,7 @@ impl Header {
         self.0[field][..length].copy_from_slice(&text[..length]);
     }
 
-    /// Store a number. Returns `false` if the number does not fit; the field is then unchanged.
+    /// Returns `false` if the number does not fit; the field is then unchanged.
     pub(crate) fn set_number(&mut self, field: Field, number: u64) -> bool {
         let width = field.len() - 1;
         let digits = format!("{number:0width$o}\0");
@@ -63,14 +61,13 @@ impl Header {
         self.0
     }
 
-    /// Whether the checksum is right. Old programs added the bytes as signed numbers, so both sums are accepted.
+    /// Old programs added the bytes as signed numbers, so both sums are accepted.
     pub fn is_intact(&self) -> bool {
         let unsigned_sum = self.sum(i64::from);
         let signed_sum = self.sum(|byte| (byte as i8).into());
         self.number(CHECKSUM).is_some_and(|stored| stored == unsigned_sum || stored == signed_sum)
     }
 
-    /// The sum of the values of all bytes. The field of the checksum counts as spaces.
     fn sum(&self, value_of: fn(u8) -> i64) -> i64 {
         let bytes = self.0.iter().enumerate().map(|(at, byte)| if CHECKSUM.contains(&at) { b' ' } else { *byte });
         bytes.map(value_of).sum()
@@ -84,8 +81,7 @@ impl Header {
         before_nul(&self.0[field])
     }
 
-    /// The path of the member. In ustar, a long path is split between [`PREFIX`] and [`NAME`]. The format of GNU tar
-    /// keeps other things at the place of the prefix.
+    /// The format of GNU tar keeps other things at the place of [`PREFIX`].
     pub fn name(&self) -> Vec<u8> {
         // `text` stops at the first NUL. So the magic of ustar reads "ustar", and that of GNU tar reads "ustar  ".
         let is_ustar = self.text(MAGIC) == b"ustar";
@@ -93,8 +89,8 @@ impl Header {
         if is_ustar && !prefix.is_empty() { [prefix, b"/", self.text(NAME)].concat() } else { self.text(NAME).to_vec() }
     }
 
-    /// The number in a field; `None` if it is invalid. If a number is too large for the field's octal digits, GNU tar
-    /// writes it in binary, and sets the first bit of the field to say so.
+    /// If a number is too large for the field's octal digits, GNU tar writes it in binary, and sets the first bit of
+    /// the field to say so.
     pub fn number(&self, field: Field) -> Option<i64> {
         let bytes = &self.0[field];
         let is_binary = bytes[0] & 0x80 != 0;

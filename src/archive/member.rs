@@ -1,9 +1,7 @@
-//! Interprets the headers of one *member* of a tar archive: a file, a directory or a link.
+//! Interprets the headers of one member.
 //!
-//! The fields of a tar header are small, so programs put further headers in front of it. For example, the field for the
-//! name has only the beginning of a path of 300 bytes. The whole path is in a preceding header: either in a `key=value`
-//! *record* of the pax format, or as a *long name* in the format of GNU tar. [`Headers`] holds all of these. A record
-//! overrides a long name, and both override the field.
+//! A value that does not fit into its field is in a preceding header: in a record, or as a *long name* in the format of
+//! GNU tar. A record overrides a long name, and both override the field.
 //!
 //! An archive may come from anywhere. So no path may lead out of the directory into which the archive is restored, and
 //! the data of a file must lie within its size.
@@ -19,24 +17,21 @@ use keelfs_base::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX};
 use keelfs_fs::{AclKind, Name, Timestamp};
 use std::collections::HashSet;
 
-/// The longest path in an archive, in bytes. This is far more than a system call accepts. A tree can still have a
-/// longer path, but through a mount, a program can create one only by descending from directory to directory.
+/// This is far more than a system call accepts. A tree can still have a longer path, but through a mount, a program can
+/// create one only by descending from directory to directory.
 const PATH_BYTES_MAX: usize = 1 << 20;
 
 /// A header, and what the headers before it add.
 pub struct Headers<'a> {
     pub header: &'a Header,
-    /// First the records of global headers, which apply to all members, and then this member's own records. Of several
-    /// records with the same key, the last one counts.
+    /// First the records of global headers, and then this member's own. Of several records with the same key, the last
+    /// one counts.
     pub records: Vec<PaxRecord<'a>>,
-    /// GNU tar's long name of the member.
     pub long_name: Option<Vec<u8>>,
-    /// GNU tar's long target of a link.
     pub long_link: Option<Vec<u8>>,
 }
 
-/// Where the archive has the map of a file with holes. The map is a list of numbers: the offset and the length of each
-/// stored part of the file.
+/// Where the archive has the *map* of a file with holes: the offset and the length of each stored range.
 pub enum SparseMap {
     /// There are no holes.
     None,
@@ -48,24 +43,22 @@ pub enum SparseMap {
     BeforeData,
 }
 
-/// What the headers alone tell about the kind of a member.
 pub enum HeaderKind {
     /// The caller must first read the file's [map](SparseMap), and then call [`Headers::content`].
     RegularFile,
     Other(MemberKind),
 }
 
-/// What to do with a directory's list of its names, by which a restore finds the names that were deleted.
+/// What to do with a directory's list of its names.
 #[derive(Clone, Copy)]
 pub enum Listings {
-    /// For an incremental backup of keelfs.
+    /// For an increment of keelfs.
     Decode,
-    /// For all other archives.
     Ignore,
 }
 
 impl Headers<'_> {
-    /// The value of the record with this key. An empty value counts as none.
+    /// An empty value counts as none.
     pub fn value(&self, key: &str) -> Option<&[u8]> {
         let found = self.records.iter().rfind(|record| record.key == key.as_bytes());
         found.map(|record| record.value).filter(|value| !value.is_empty())
@@ -89,14 +82,12 @@ impl Headers<'_> {
         self.long_name.clone().unwrap_or_else(|| self.header.name())
     }
 
-    /// The target of a hard or symbolic link.
     fn link_target(&self) -> &[u8] {
         let extended = self.value("linkpath").or(self.long_link.as_deref());
         extended.unwrap_or(self.header.text(header::LINK))
     }
 
-    /// Whether this is a directory in v7, the oldest format of tar, which marks it only by a slash at the end of its
-    /// name.
+    /// v7, the oldest format of tar, marks a directory only by a slash at the end of its name.
     fn is_old_directory(&self) -> bool {
         matches!(self.header.flag(), flag::OLD_FILE | flag::FILE) && self.name().ends_with(b"/")
     }
@@ -109,13 +100,11 @@ impl Headers<'_> {
             flag::HARD_LINK if self.value("size").is_none() => Ok(0),
             flag::SYMLINK | flag::CHAR_DEVICE | flag::BLOCK_DEVICE | flag::DIRECTORY | flag::FIFO => Ok(0),
             _ if self.is_old_directory() => Ok(0),
-            // No file has more than `i64::MAX` bytes, and parsing as `i64` refuses such a size. The result is never
-            // negative, so `unsigned_abs` only converts the type.
+            // Parsing as `i64` refuses a size that no file can have. The result is never negative.
             _ => self.integer::<i64>("size", header::SIZE).map(i64::unsigned_abs),
         }
     }
 
-    /// Find out whether the file has holes, and where its map is. GNU tar has had four formats for that.
     pub fn sparse_map(&self) -> Result<SparseMap> {
         if self.header.flag() == flag::GNU_SPARSE {
             return Ok(SparseMap::InHeader);
@@ -137,9 +126,8 @@ impl Headers<'_> {
         Ok(SparseMap::InRecords(map.collect::<Option<_>>().ok_or(DAMAGED)?))
     }
 
-    /// Describe a regular file. `map` is its [map](SparseMap), if it has holes. Returns the size and the holes of the
-    /// file, and the *stored ranges*: the ranges of the file whose bytes follow in the archive. Fails unless the stored
-    /// ranges add up to `stored_bytes`.
+    /// Returns the size and the holes of a regular file, and the ranges whose bytes follow in the archive. Fails unless
+    /// these ranges add up to `stored_bytes`.
     pub fn content(&self, map: Option<Vec<u64>>, stored_bytes: u64) -> Result<(Content, Vec<Segment>)> {
         let size = if map.is_some() { self.size_with_holes()? } else { stored_bytes };
         if size > FILE_BYTES_MAX {
@@ -152,17 +140,15 @@ impl Headers<'_> {
             return Err(DAMAGED.into());
         }
 
-        // A stored range may include zeros of a hole. GNU tar expects each range to begin a new block of 512 bytes, so
-        // `keelfs backup` stores the data at 600..700 as the range 512..1024. It lists the exact ranges of data in the
-        // record `comment`, so that a restore makes the same holes.
+        // A stored range may include zeros of a hole.
         if let Some(exact) = self.value("comment").and_then(|comment| comment.strip_prefix(PIECES.as_bytes())) {
             content.segments = Some(segments(&numbers(exact)?, size)?);
         }
         Ok((content, stored_ranges))
     }
 
-    /// The real size of a file with holes. Format 1.0 has it in the record `GNU.sparse.realsize`, formats 0.0 and 0.1
-    /// in the record `GNU.sparse.size`, and the old format in a field of the header.
+    /// Format 1.0 has the size in `GNU.sparse.realsize`, formats 0.0 and 0.1 in `GNU.sparse.size`, and the old format
+    /// in the header.
     fn size_with_holes(&self) -> Result<u64> {
         const OLD_REAL_SIZE: Field = 483..495;
         match self.value("GNU.sparse.realsize") {
@@ -171,7 +157,6 @@ impl Headers<'_> {
         }
     }
 
-    /// The kind of the member.
     pub fn kind(&self, listings: Listings) -> Result<HeaderKind> {
         let kind = match self.header.flag() {
             _ if self.is_old_directory() => MemberKind::Directory { names: None },
@@ -211,7 +196,6 @@ impl Headers<'_> {
         libc::makedev(major, minor).try_into().map_err(|_| format!("Linux has no device {major}:{minor}"))
     }
 
-    /// The member that these headers describe, given its kind.
     pub fn member(&self, kind: MemberKind, acl_parser: &mut AclParser) -> Result<Member> {
         let mtime = match self.value("mtime") {
             Some(text) => parse_time(text),
@@ -224,15 +208,14 @@ impl Headers<'_> {
             mode: self.header.unsigned(header::MODE).ok_or(DAMAGED)? as u32 & 0o7777,
             uid: self.integer("uid", header::UID)?,
             gid: self.integer("gid", header::GID)?,
-            // Only a record can give the atime. Without one, the mtime stands in.
+            // Only a record can give the atime.
             atime: self.value("atime").map_or(Some(mtime), parse_time).ok_or("its time is invalid")?,
             mtime,
             xattrs: self.xattrs(acl_parser)?,
         })
     }
 
-    /// The extended attributes. An archive may have the same attribute in up to three forms, which are read in turn. A
-    /// form is ignored if an earlier form has given the attribute.
+    /// An archive may have the same attribute in up to three forms. The first form that gives it counts.
     fn xattrs(&self, acl_parser: &mut AclParser) -> Result<Vec<(Bytes, Bytes)>> {
         // The form of GNU tar has the value as it is.
         let mut xattrs = Vec::new();
@@ -266,7 +249,6 @@ impl Headers<'_> {
     }
 }
 
-/// The name of the attribute in this record, if its key begins with this prefix.
 fn xattr_name(record: &PaxRecord, prefix: &str) -> Option<Bytes> {
     let escaped = record.key.strip_prefix(prefix.as_bytes())?;
     Some(record::unescaped(escaped).into())
@@ -290,16 +272,13 @@ fn checked_path(name: &[u8]) -> Result<Vec<u8>> {
     Ok(names.join(&b'/'))
 }
 
-/// Parse numbers that are separated by commas.
 fn numbers(list: &[u8]) -> Result<Vec<u64>> {
     let numbers = list.split(|byte| *byte == b',').filter(|digits| !digits.is_empty()).map(number);
     Ok(numbers.collect::<Option<_>>().ok_or(DAMAGED)?)
 }
 
-/// The ranges in a map, which has offsets and lengths in turn. Empty ranges are dropped. The others must be in order,
-/// and lie within the `size` of the file.
+/// Empty ranges are dropped. The others must be in order, and lie within the `size` of the file.
 fn segments(map: &[u64], size: u64) -> Result<Vec<Segment>> {
-    // No number may be left over.
     let (pairs, []) = map.as_chunks() else { return Err(DAMAGED.into()) };
     let mut segments = Vec::new();
     let mut previous_end = 0;
@@ -314,8 +293,8 @@ fn segments(map: &[u64], size: u64) -> Result<Vec<Segment>> {
     Ok(segments)
 }
 
-/// Parse the list of a directory's names in an incremental backup. Each name follows a letter, and ends with a NUL. The
-/// letter is `D` for a directory, and `Y` or `N` for a file that the archive does or does not contain.
+/// Each name follows a letter, and ends with a NUL. The letter is `D` for a directory, and `Y` or `N` for a file that
+/// the archive does or does not contain.
 fn decode_names(bytes: &[u8]) -> Result<Vec<ListedName>> {
     let names = bytes.split(|byte| *byte == 0).filter(|name| !name.is_empty());
     let listed = names.map(|name| match name.split_first() {

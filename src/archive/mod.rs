@@ -6,10 +6,11 @@
 //!
 //! An archive is a sequence of *members*, one for each name, and consists of blocks of 512 bytes. A member's header has
 //! fields of fixed size. What does not fit there goes into an *extended header* before it, as *records* of the form
-//! `key=value`. A *global header* has such records too, but belongs to no member.
+//! `key=value`. A *global header* has such records too, but belongs to no member. A *comment* is a record with the key
+//! `comment`.
 //!
-//! A backup adds a start, which says which backup it is, and an end, which proves that it is complete. An *increment*
-//! is a backup with only the changes since an earlier one.
+//! A *backup* is an archive that `keelfs backup` has written. It adds a start, which says which backup it is, and an
+//! end, which proves that it is complete:
 //!
 //! ```text
 //! backup = start, member*, two blocks of zeros, end
@@ -20,8 +21,7 @@
 //!
 //! Other programs ignore comments, and stop at the zeros, so neither the start nor the end disturbs them.
 //!
-//! Of a file with holes, a backup stores only the ranges with data. It extends each range to whole blocks, because GNU
-//! tar expects each range to begin a new block.
+//! Of a file with holes, a backup stores only the ranges with data, extended to [whole blocks](Content::blocks).
 //!
 //! All this describes [format](FORMAT) 2 of backups. The reader also accepts format 1, in which the end came before the
 //! zeros, and the ranges were not extended.

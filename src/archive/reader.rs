@@ -1,19 +1,9 @@
-//! Reads an archive as a stream of [items](Item), and verifies that the archive is complete.
+//! Reads an archive as a stream of [items](Item), and verifies that the archive is complete. The input may be a pipe,
+//! so the reader never seeks.
 //!
-//! A tar archive has a *member* for each name: a header of one block, and then the data. Further headers may come first
-//! and add to the member's header, mostly with *records* of the form `key=value`. The records of a *global header*
-//! apply to the whole archive. The reader combines all headers of a member into one item. For example, an archive with
-//! a directory and a file of 2 MiB gives four items: the two members, and then the data of the file in two pieces of
-//! 1 MiB. The input may be a pipe, so the reader never seeks.
-//!
-//! A *backup* is an archive that `keelfs backup` has written. It has two special global headers: its *start* says which
-//! backup it is, and its *end* has a checksum of all before it. An *increment* is a backup of only the changes since an
-//! earlier one.
-//!
-//! Of a file with holes, an archive stores only some ranges, its *parts*, and a *map* with the offset and the length of
-//! each part. A backup extends the parts to whole blocks: it stores the data at 600..700 as the part 512..1024. So a
-//! part may include zeros from holes, and a record lists the exact ranges of data. The reader drops the zeros outside
-//! of these ranges, so that the restored file has exactly the same holes.
+//! The stored ranges of a file with holes are its *parts*. In a backup, a part may include zeros from holes, and a
+//! comment lists the exact ranges of data. The reader drops these zeros, so that the restored file has exactly the same
+//! holes.
 //!
 //! Invariants:
 //!
@@ -39,7 +29,6 @@ use xxhash_rust::xxh3::Xxh3;
 type Result<T, E = ReadError> = std::result::Result<T, E>;
 
 const UNENDED: &str = "it has no end mark, so it may be truncated";
-/// The advice that is added to each error in the archive of another program.
 const REPACK: &str = "if tar extracts it to a DIR, use `tar -c -C DIR . | keelfs restore - PATH`";
 const TRAILING: &str =
     "more data follows its end; restore one archive at a time, and name incremental backups with --then";
@@ -49,14 +38,11 @@ const RECORDS_BYTES_MAX: u64 = 16 << 20;
 /// Replaces [`RECORDS_BYTES_MAX`] for a directory in an increment, which lists all its names in a record. This is
 /// enough for four million of the longest names.
 const LISTING_BYTES_MAX: u64 = 1 << 30;
-/// The most parts in the map of a file with holes.
 const PARTS_MAX: usize = 1 << 24;
 /// The records of global headers that apply to the members after them.
 const GLOBAL_KEYS: [&[u8]; 4] = [b"uid", b"gid", b"mtime", b"atime"];
-/// A message shows at most so much of a member's name, in bytes.
 const SHOWN_BYTES_MAX: usize = 500;
 
-/// The next thing in an archive.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Item {
     /// A member, with its content if it is a small file without holes. The data of other files follows as `Data`.
@@ -70,17 +56,14 @@ pub struct Reader {
     input: Box<dyn Read + Send>,
     /// Which backup this is. `None`: another program has written the archive.
     pub start: Option<Start>,
-    /// Set this if the archive is to replace a directory, so that files which the archive lacks are deleted. The reader
-    /// then refuses an incremental archive of GNU tar, which lacks the files that have not changed.
+    /// Set this if the files that the archive lacks are to be deleted. The reader then refuses an incremental archive
+    /// of GNU tar, which lacks the files that have not changed.
     pub needs_all_files: bool,
-    /// [`Reader::open`] reads the first header to look for the start of a backup. If that header is not global, it
-    /// belongs to the first member, and waits here.
+    /// The header of the first member, if [`Reader::open`] has read it while looking for the start of a backup.
     pending_header: Option<Header>,
-    /// The checksum of the archive so far.
     hash: Box<Xxh3>,
     members_read: u64,
     bytes_read: u64,
-    /// The records with [`GLOBAL_KEYS`] from the global headers so far.
     globals: BTreeMap<Vec<u8>, Vec<u8>>,
     acl_parser: AclParser,
     /// The parts of the current file, as far as they were not read yet. The offsets are those in the file.
@@ -92,7 +75,6 @@ pub struct Reader {
 /// What the headers before a member's own header add to it.
 #[derive(Default)]
 struct Extensions {
-    /// The encoded records.
     records: Vec<u8>,
     long_name: Option<Vec<u8>>,
     long_link: Option<Vec<u8>>,
@@ -106,7 +88,6 @@ impl Extensions {
 
 /// What follows the data of a member.
 enum Next {
-    /// Another member, with its own header.
     Member(Header, Extensions),
     /// The block at which the members end.
     End(Header),
@@ -176,7 +157,6 @@ impl Reader {
         }
     }
 
-    /// Read headers until a member's own header comes, or the members end.
     fn read_headers(&mut self) -> Result<Next> {
         let mut extensions = Extensions::default();
         loop {
@@ -196,7 +176,6 @@ impl Reader {
                 flag::GNU_LONG_NAME => extensions.long_name = Some(self.read_long_name(&header)?),
                 flag::GNU_LONG_LINK => extensions.long_link = Some(self.read_long_name(&header)?),
                 flag::GLOBAL => self.read_globals(&header)?,
-                // The label of the archive is skipped.
                 flag::GNU_LABEL => {
                     self.read_extension(&header)?;
                 }
@@ -209,11 +188,7 @@ impl Reader {
         Ok(before_nul(&self.read_extension(header)?).to_vec())
     }
 
-    /// Whether the members end at this block. There are two such blocks:
-    ///
-    /// * A block of zeros, in all archives.
-    /// * In a backup, a global header, because the only one after the start is the backup's [`End`]. It is met here in
-    ///   backups of format 1, which have their end before the zeros.
+    /// In a backup, the only global header after the start is the [`End`]. Format 1 has it before the zeros.
     fn ends_members(&self, header: &Header) -> bool {
         header.0 == [0; BLOCK_BYTES] || (header.flag() == flag::GLOBAL && self.is_backup())
     }
@@ -223,7 +198,6 @@ impl Reader {
         self.apply_globals(&records)
     }
 
-    /// Remember those records of a global header that apply to the later members.
     fn apply_globals(&mut self, records: &[u8]) -> Result<()> {
         // A backup with a damaged start looks like the archive of another program, so its checksum would go unchecked.
         // Its `End` gives it away here. The `End` of a recognized backup goes to `verify_checksum` instead.
@@ -239,7 +213,6 @@ impl Reader {
         Ok(())
     }
 
-    /// Make the item for the member with these headers. Unless it is a regular file, its data is skipped.
     fn read_member(&mut self, headers: &Headers) -> Result<Item> {
         self.members_read += 1;
         let mut stored_bytes = headers.stored_bytes()?;
@@ -248,8 +221,7 @@ impl Reader {
             HeaderKind::RegularFile => return self.read_file(headers, stored_bytes),
             HeaderKind::Other(kind) => kind,
         };
-        // Only archives of other programs are checked. An increment of keelfs lacks the unchanged files too, but it is
-        // restored on top of the earlier backups, which have these files.
+        // An increment of keelfs lacks the unchanged files too, but it is restored on top of the earlier backups.
         if self.needs_all_files && !self.is_backup() {
             let data = self.read_gnu_listing(headers.header, stored_bytes)?;
             stored_bytes -= data.len() as u64;
@@ -259,15 +231,14 @@ impl Reader {
         Ok(Item::Member(headers.member(kind, &mut self.acl_parser)?, None))
     }
 
-    /// A directory in an incremental archive of GNU tar lists its names, in a record or in the member's data. Read a
-    /// list in the data, but at most [`RECORDS_BYTES_MAX`] bytes of it. Empty for any other member.
+    /// A directory in an incremental archive of GNU tar lists its names, in a record or in the member's data. This
+    /// reads a list in the data.
     fn read_gnu_listing(&mut self, header: &Header, stored_bytes: u64) -> Result<Vec<u8>> {
         let length = if header.flag() == flag::GNU_DUMPDIR { RECORDS_BYTES_MAX.min(stored_bytes) } else { 0 };
         self.read_exactly(length)
     }
 
-    /// Make the item for a regular file. A small file without holes is read completely. Of any other file, only the map
-    /// is read, and [`Reader::read_data`] then yields the data.
+    /// A small file without holes is read completely. [`Reader::read_data`] yields the data of any other file.
     fn read_file(&mut self, headers: &Headers, mut stored_bytes: u64) -> Result<Item> {
         let map = match headers.sparse_map()? {
             SparseMap::None => None,
@@ -286,7 +257,6 @@ impl Reader {
         Ok(Item::Member(member, None))
     }
 
-    /// Whether `keelfs backup` has written the archive.
     fn is_backup(&self) -> bool {
         self.start.is_some()
     }
@@ -305,19 +275,15 @@ impl Reader {
             let length = match data_in_part {
                 // The next data lies outside of the stored parts.
                 Some(data) if data.offset < part.offset => return Err(DAMAGED.into()),
-                // The part begins with data.
                 Some(data) if data.offset == part.offset => data.length.min(part.length),
-                // The part begins with zeros, and data follows them.
                 Some(data) => data.offset - part.offset,
-                // The part has only zeros.
                 None => part.length,
             };
             let length = length.min(BODY_BYTES_MAX as u64);
             let bytes = self.read_exactly(length)?.into();
             put_back_rest(&mut self.unread_parts, part, length);
 
-            // The bytes just read are data if the next range of data begins at their offset. Otherwise they are zeros
-            // from a hole, and are dropped.
+            // Any other bytes are zeros from a hole, and are dropped.
             if let Some(data) = self.unread_data.pop_front_if(|data| data.offset == part.offset) {
                 put_back_rest(&mut self.unread_data, data, length);
                 return Ok(Some(Item::Data { offset: part.offset, bytes }));
@@ -358,7 +324,6 @@ impl Reader {
     fn read_map_before_data(&mut self, stored_bytes: &mut u64) -> Result<Vec<u64>> {
         let mut numbers = Vec::new();
         let mut line = Vec::new();
-        // `wanted` is how many numbers the map has. It is 1 until the first number, the count of the parts, is read.
         // The limit on the line's length keeps a damaged map without newlines from filling the memory.
         let mut wanted = 1;
         while numbers.len() < wanted && line.len() < BLOCK_BYTES {
@@ -387,8 +352,7 @@ impl Reader {
 
     // --- the end
 
-    /// Read the rest of the input after the members, beginning with the block `first`. Only zeros may be there, and in
-    /// a backup exactly one global header with the [`End`]. An archive without any member is refused.
+    /// Only zeros may follow the members, and in a backup exactly one global header with the [`End`].
     fn read_end(&mut self, first: Header) -> Result<()> {
         if self.members_read == 0 {
             return Err("it contains no files".into());
@@ -406,8 +370,7 @@ impl Reader {
         }
     }
 
-    /// Skip blocks of zeros, beginning with `block`, and add them to the checksum. Returns the first other block,
-    /// unless the input ends first.
+    /// Returns the first block that is not zero, unless the input ends first.
     fn skip_zero_blocks(&mut self, mut block: Vec<u8>) -> Result<Option<Vec<u8>>> {
         while !block.is_empty() {
             if block.iter().any(|byte| *byte != 0) {
@@ -419,13 +382,10 @@ impl Reader {
         Ok(None)
     }
 
-    /// Read the end of a backup, whose header this is, and compare its checksum and its count of members with what was
-    /// read.
     fn verify_checksum(&mut self, header: &Header) -> Result<()> {
         let expected = End { members: self.members_read, checksum: format!("{:032x}", self.hash.digest128()) };
-        // The archive's checksum does not cover this header, so only the header's own checksum field can reveal damage
-        // here. `is_intact` would miss a damaged byte in that field if the number stays the same, as when the final
-        // space becomes a NUL. So fill in the field again as the writer does (`sealed`), and compare all bytes.
+        // The archive's checksum does not cover this header. `is_intact` would miss a damaged byte in the header's own
+        // checksum field if the number stays the same, as when the final space becomes a NUL. So compare all bytes.
         let is_as_written = Header(header.0).sealed() == header.0;
         if !is_as_written || header.flag() != flag::GLOBAL {
             return Err(DAMAGED.into());
@@ -436,11 +396,8 @@ impl Reader {
         }
     }
 
-    /// The error for a block that is not zero, after the archive should have ended.
-    ///
-    /// Usually another archive begins there. But if the start of a backup is damaged, the backup is read as the archive
-    /// of another program, and this block is the header of its end. [`Reader::read_globals`] tells the two cases apart,
-    /// because it fails if it finds the end of a backup.
+    /// Usually another archive begins at a block after the end. But if the start of a backup is damaged, this block is
+    /// the header of its end, on which [`Reader::read_globals`] fails.
     fn trailing_error(&mut self, block: &[u8]) -> ReadError {
         let global = intact_header(block).filter(|header| header.flag() == flag::GLOBAL);
         let Some(header) = global else { return TRAILING.into() };
@@ -468,7 +425,6 @@ impl Reader {
         Ok(data)
     }
 
-    /// Read the block in which the next header is expected.
     fn read_header(&mut self) -> Result<Header> {
         if let Some(header) = self.pending_header.take() {
             return Ok(header);
@@ -482,8 +438,7 @@ impl Reader {
         }
     }
 
-    /// Read one block, without adding it to the checksum. Only the caller can tell whether the block is the header of a
-    /// backup's end, which the checksum excludes.
+    /// The block is not added to the checksum, because it may be the header of a backup's end.
     fn read_block(&mut self) -> Result<Header> {
         Ok(Header(self.read_at_most(BLOCK_BYTES as u64)?.try_into().map_err(|_| Truncated)?))
     }
@@ -507,7 +462,7 @@ impl Reader {
         if bytes.len() as u64 == length { Ok(bytes) } else { Err(Truncated) }
     }
 
-    /// Read `length` bytes, or fewer at the end of the input. A large buffer grows only with the bytes that arrive.
+    /// A large buffer grows only with the bytes that arrive.
     fn read_at_most(&mut self, length: u64) -> Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(length.min(BODY_BYTES_MAX as u64) as usize);
         self.input.by_ref().take(length).read_to_end(&mut bytes)?;
@@ -516,7 +471,7 @@ impl Reader {
     }
 }
 
-/// Fail if this list of a directory's names has a file that the archive lacks, which GNU tar marks with an `N`.
+/// GNU tar marks a file that the archive lacks with an `N`.
 fn refuse_gnu_increment(listing: &[u8]) -> Result<()> {
     if listing.split(|byte| *byte == 0).any(|name| name.starts_with(b"N")) {
         return Err("it lists files that the archive lacks, and these would be deleted; \
@@ -526,25 +481,22 @@ fn refuse_gnu_increment(listing: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// The first `length` bytes of a segment were read. Put what is left of the segment in front of the unread ones.
 fn put_back_rest(unread: &mut VecDeque<Segment>, segment: Segment, length: u64) {
     if segment.length > length {
         unread.push_front(Segment { offset: segment.offset + length, length: segment.length - length });
     }
 }
 
-/// These bytes as a header, if they are a whole block with the right checksum.
 fn intact_header(block: &[u8]) -> Option<Header> {
     block.try_into().map(Header).ok().filter(Header::is_intact)
 }
 
-/// Whether the first of these records lists the names of a directory. A record begins with `LENGTH KEY=`.
+/// A record begins with `LENGTH KEY=`.
 fn begins_with_listing(records: &[u8]) -> bool {
     let after_length = records.split(|byte| *byte == b' ').nth(1);
     after_length.is_some_and(|record| record.starts_with(b"GNU.dumpdir="))
 }
 
-/// The error for an input whose first block is no header.
 fn not_an_archive(first: &[u8]) -> String {
     match compression::other_program(first) {
         Some(program) => {
@@ -560,7 +512,6 @@ fn not_an_archive(first: &[u8]) -> String {
     }
 }
 
-/// Add the name of a member to an error in that member.
 fn name_member(name: &[u8], error: ReadError) -> ReadError {
     match error {
         Truncated => Truncated,

@@ -1,8 +1,7 @@
-//! The records of pax extended headers, and how numbers, times and names are written in them.
+//! The records of extended headers, and how numbers, times and names are written in them.
 //!
-//! In a tar archive of the pax format, an extended header carries what does not fit into a file's ordinary header. Its
-//! data is a list of records. A record is `LENGTH KEY=VALUE\n`, where the length counts the whole record, including its
-//! own digits: `12 uid=1000\n`. The length tells where the record ends, so a value may contain any byte.
+//! A record is `LENGTH KEY=VALUE\n`, where the length counts the whole record, including its own digits: `12
+//! uid=1000\n`. The length tells where the record ends, so a value may contain any byte.
 
 use keelfs_fs::Timestamp;
 
@@ -19,8 +18,7 @@ pub fn encode<'a>(records: impl IntoIterator<Item = PaxRecord<'a>>) -> Vec<u8> {
     for PaxRecord { key, value } in records {
         // The 3 counts the space, the equals sign, and the newline.
         let rest = key.len() + value.len() + 3;
-        // The length includes its own digits, and adding them can make it a digit longer. For example, a rest of 98
-        // gives 99, then 98 + 2 = 100, and finally 98 + 3 = 101.
+        // Adding its own digits can make the length a digit longer.
         let mut length = rest + 1;
         while length != rest + length.to_string().len() {
             length = rest + length.to_string().len();
@@ -35,7 +33,6 @@ pub fn encode<'a>(records: impl IntoIterator<Item = PaxRecord<'a>>) -> Vec<u8> {
     bytes
 }
 
-/// Parse the data of an extended header. `None`: it is invalid.
 pub fn decode(mut bytes: &[u8]) -> Option<Vec<PaxRecord<'_>>> {
     let mut records = Vec::new();
     // Zeros may follow the last record, because some programs include their padding in the size of the header's data.
@@ -50,7 +47,6 @@ pub fn decode(mut bytes: &[u8]) -> Option<Vec<PaxRecord<'_>>> {
     Some(records)
 }
 
-/// Parse a number that has only decimal digits.
 pub fn number(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
         return None;
@@ -63,8 +59,7 @@ pub fn time(Timestamp { seconds, nanos }: Timestamp) -> String {
     match (seconds < 0, nanos) {
         (_, 0) => seconds.to_string(),
         (false, _) => format!("{seconds}.{nanos:09}"),
-        // In a timestamp, `nanos` is always added to `seconds`. In the text, the minus sign applies to the fraction
-        // too. So -5 s plus 6 ns is written as -4.999999994.
+        // In the text, the minus sign applies to the fraction too. So -5 s plus 6 ns is written as -4.999999994.
         (true, _) => format!("-{}.{:09}", (seconds + 1).unsigned_abs(), NANOS_PER_SECOND - nanos),
     }
 }
@@ -78,11 +73,9 @@ pub fn parse_time(text: &[u8]) -> Option<Timestamp> {
     let mut parts = text.splitn(2, |byte| *byte == b'.');
     let seconds = i128::from(number(parts.next()?)?);
     let mut digits = parts.next().unwrap_or_default().to_vec();
-    // Pad or cut the fraction to nine digits, which are the nanoseconds.
     digits.resize(9, b'0');
     let nanos = number(&digits)? as u32;
 
-    // As in `time`: the text -4.75 becomes -5 s plus 0.25 s.
     let (seconds, nanos) = match (is_negative, nanos) {
         (false, _) => (seconds, nanos),
         (true, 0) => (-seconds, nanos),
@@ -91,8 +84,7 @@ pub fn parse_time(text: &[u8]) -> Option<Timestamp> {
     Some(Timestamp { seconds: seconds.try_into().ok()?, nanos })
 }
 
-/// Escape the name of an extended attribute, which becomes a part of a record's key. The name may have any byte, but a
-/// key ends at the first `=`.
+/// The name of an extended attribute may have any byte, but a key ends at the first `=`.
 pub fn escaped(name: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(name.len());
     for byte in name {

@@ -1,10 +1,4 @@
 //! What a tar archive contains, apart from how it is encoded.
-//!
-//! An archive is a sequence of [members](Member), one for each name. Its extended headers hold `key=value` *records*. A
-//! *comment* is a record with the key `comment`, which other programs ignore.
-//!
-//! A *backup* is an archive that `keelfs backup` has written. Besides its members, it has a [`Start`] and an [`End`],
-//! which are stored as comments. An *increment* is a backup with only the changes since an earlier one.
 
 use super::header::BLOCK_BYTES;
 use bytes::Bytes;
@@ -19,15 +13,12 @@ pub const START: &str = "keelfs backup ";
 /// How the comment with the [`End`] of a backup begins.
 pub const END: &str = "keelfs end ";
 /// How the comment begins that lists where a file with holes has data. The offset and the length of each range follow,
-/// separated by commas.
-///
-/// A backup extends each range of data to [whole blocks](Content::blocks), with zeros from the adjacent holes. Without
-/// this comment, a restore would write these zeros as data.
+/// separated by commas. Without it, a restore would write the zeros that fill the [whole blocks](Content::blocks) as
+/// data.
 pub const PIECES: &str = "keelfs data ";
-/// An extended attribute is stored in a `key=value` record of the member's header. The key is this prefix and the name.
+/// The key of the record for an extended attribute is this prefix and the name.
 pub const XATTR: &str = "SCHILY.xattr.";
 
-/// The error says why an archive cannot be read.
 pub type Result<T> = std::result::Result<T, String>;
 pub const DAMAGED: &str = "it is damaged";
 
@@ -55,7 +46,6 @@ pub struct Start {
     pub schedules: Vec<SavedSchedule>,
 }
 
-/// A schedule of snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedSchedule {
     pub name: String,
@@ -66,7 +56,6 @@ pub struct SavedSchedule {
 /// The last thing in a backup, which proves that the backup is complete and intact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct End {
-    /// The number of members in the backup.
     pub members: u64,
     /// The XXH3-128 of all earlier bytes, in hexadecimal.
     pub checksum: String,
@@ -88,7 +77,7 @@ pub struct Member {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberKind {
-    /// A regular file. Its data follows in the archive.
+    /// Its data follows in the archive.
     File(Content),
     /// In an increment, `names` lists all entries of the directory, so that a restore can delete the others. In other
     /// archives, it is `None`.
@@ -111,7 +100,6 @@ pub enum MemberKind {
     },
 }
 
-/// A name in the list of a directory's entries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListedName {
     pub name: Vec<u8>,
@@ -149,9 +137,9 @@ impl Content {
         }
     }
 
-    /// The ranges of the file that a backup stores: the ranges of data, extended to whole blocks of the archive (512
-    /// bytes), because GNU tar expects each range to begin a new block. No range extends beyond the end of the file.
-    /// Ranges that then touch or overlap are joined, so one element of the result may span many blocks.
+    /// The ranges of the file that a backup stores. GNU tar expects each range to begin a new block, so the data at
+    /// 600..700 is stored as 512..1024. No range extends beyond the end of the file. Ranges that touch or overlap are
+    /// joined.
     pub fn blocks(&self) -> Vec<Segment> {
         let mut blocks: Vec<Segment> = Vec::new();
         for data in self.data() {

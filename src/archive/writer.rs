@@ -1,12 +1,4 @@
 //! Writes a backup as a tar archive in the pax format. GNU tar and bsdtar must be able to extract the result.
-//!
-//! Each name becomes a *member*: a header with fields of fixed size, and then the data. A value that does not fit into
-//! its field goes into a `key=value` *record* of an *extended header*, which precedes the member's own header. For
-//! example, the field for the name has 100 bytes, so a longer path becomes the record `path`. Exact times, extended
-//! attributes and holes always need records.
-//!
-//! A backup begins with a [`Start`], which says which backup it is, and finishes with an [`End`], which has a checksum.
-//! Both are comments in *global headers*, which belong to no member, so other programs ignore them.
 
 use super::acl;
 use super::flag;
@@ -18,16 +10,14 @@ use serde::Serialize;
 use std::io::{self, Write};
 use xxhash_rust::xxh3::Xxh3;
 
-/// The longest comment with the exact ranges of a file's data, in bytes. bsdtar refuses extended headers above 1 MiB.
+/// bsdtar refuses extended headers above 1 MiB.
 const PIECES_BYTES_MAX: usize = 768 << 10;
 
 /// Writes one archive. Call [`Writer::member`] for each name. After a regular file, [write](Writer::write) the bytes of
 /// the ranges that [`Content::blocks`] returns, and call [`Writer::pad`].
 pub struct Writer<'a> {
     out: &'a mut (dyn Write + Send),
-    /// The checksum of the archive so far.
     hash: Box<Xxh3>,
-    /// How many members were written.
     pub members: u64,
     /// How many bytes were written, including the headers.
     pub bytes: u64,
@@ -69,21 +59,19 @@ impl<'a> Writer<'a> {
 
     /// Write the end, without which the archive is not valid.
     pub fn finish(mut self) -> io::Result<()> {
-        // Two blocks of zeros end a tar archive, so other programs never read the comment after them.
         self.write(&[0; 2 * BLOCK_BYTES])?;
         let end = End { members: self.members, checksum: format!("{:032x}", self.hash.digest128()) };
         self.comment(END, &end)
     }
 
-    /// Write a global header with one comment: the text `mark`, and then the value as JSON.
     fn comment(&mut self, mark: &str, value: &impl Serialize) -> io::Result<()> {
         let text = format!("{mark}{}", serde_json::to_string(value)?);
         let record = record::encode([PaxRecord { key: b"comment", value: text.as_bytes() }]);
         self.auxiliary_header(flag::GLOBAL, &record)
     }
 
-    /// Write a header that is no member itself, and its data: records, or a long name in the format of GNU tar. The
-    /// name and the mode in such a header are only conventional.
+    /// Write a header that is no member itself, and its data. The name and the mode in such a header are only
+    /// conventional.
     fn auxiliary_header(&mut self, type_flag: u8, data: &[u8]) -> io::Result<()> {
         let is_pax = matches!(type_flag, flag::EXTENDED | flag::GLOBAL);
         let mut header = Header::new(type_flag);
@@ -99,12 +87,10 @@ impl<'a> Writer<'a> {
 /// All that precedes the data of a member.
 struct Encoded {
     header: Header,
-    /// The records of the extended header.
     records: Vec<u8>,
-    /// The long paths and link targets that cannot go into records (see [`Encoded::set_text`]). Each gets a header of
-    /// its own in the format of GNU tar, with the type flag that is given here.
+    /// The long paths and link targets that cannot go into records, each with the type flag of its header.
     long_names: Vec<(u8, Vec<u8>)>,
-    /// For a file with holes: the encoded list of the ranges that are stored, which precedes the data. Otherwise empty.
+    /// Empty unless the file has holes.
     map: Vec<u8>,
 }
 
@@ -136,12 +122,10 @@ impl Encoded {
         encoded
     }
 
-    /// Add a record.
     fn add(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.records.extend(record::encode([PaxRecord { key: key.as_ref(), value: value.as_ref() }]));
     }
 
-    /// Store a number in a field, or else in a record with this key.
     fn set_number_or_record(&mut self, field: Field, key: &str, number: u64) {
         let fits = self.header.set_number(field, number);
         if !fits {
@@ -153,12 +137,12 @@ impl Encoded {
         self.set_text(header::LINK, "linkpath", flag::GNU_LONG_LINK, target);
     }
 
-    /// Store a text in a field, as far as it fits. A text that is too long is also stored completely: in a record with
-    /// this `key`, or in a separate header with the type `gnu_flag`.
+    /// A text that is too long for its field is also stored completely: in a record with this `key`, or in a separate
+    /// header with the type `gnu_flag`.
     fn set_text(&mut self, field: Field, key: &str, gnu_flag: u8, text: &[u8]) {
         if text.len() > field.len() {
-            // Tar programs convert a record from UTF-8 to their locale, and fail if they cannot. Only ASCII is safe
-            // from that failure. Any other text goes into GNU's separate header, whose bytes are not converted.
+            // Tar programs convert a record from UTF-8 to their locale, and fail if they cannot. The bytes of GNU's
+            // separate header are not converted.
             if text.is_ascii() {
                 self.add(key, text);
             } else {
@@ -168,31 +152,26 @@ impl Encoded {
         self.header.set_text(field, text);
     }
 
-    /// Store the size and the holes of a file. For a file with holes, this may replace `name`, the path that goes into
-    /// the member's header.
+    /// For a file with holes, this may replace `name`, the path that goes into the member's header.
     fn set_content(&mut self, content: &Content, name: &mut Vec<u8>) {
-        // Only the ranges with data are stored. GNU tar expects each to begin a new block, so `blocks` extends them to
-        // whole blocks. If they still omit some of the file, the member gets GNU's sparse format 1.0.
         let stored_ranges = content.blocks();
         let stored_bytes: u64 = stored_ranges.iter().map(|range| range.length).sum();
         if stored_bytes < content.size {
             self.set_sparse_map(&stored_ranges, content.size, name);
         }
-        // The stored ranges may include zeros from holes: data at the bytes 600..700 is stored as 512..1024.
         if let Some(exact_ranges) = content.segments.as_ref().filter(|exact| **exact != stored_ranges) {
             self.add_exact_ranges(exact_ranges);
         }
         self.set_number_or_record(header::SIZE, "size", self.map.len() as u64 + stored_bytes);
     }
 
-    /// Mark a file of this size as one with holes, of which only these ranges are stored.
     fn set_sparse_map(&mut self, stored_ranges: &[Segment], size: u64, name: &mut Vec<u8>) {
         self.map = encode_map(stored_ranges, size);
         self.add("GNU.sparse.major", "1");
         self.add("GNU.sparse.minor", "0");
-        // A program that does not know this sparse format extracts the map and the data as one file. That garbled file
-        // should not get the real name, so the header has a placeholder, and a record has the real name. But only ASCII
-        // may go into that record (see `set_text`), so any other name stays in the header.
+        // A program that does not know this sparse format extracts the map and the data as one file, which should not
+        // get the real name. But only ASCII may go into a record (see `set_text`), so any other name stays in the
+        // header.
         if name.is_ascii() {
             let real_name = std::mem::replace(name, b"./GNUSparseFile.0/file".into());
             self.add("GNU.sparse.name", real_name);
@@ -200,8 +179,7 @@ impl Encoded {
         self.add("GNU.sparse.realsize", size.to_string());
     }
 
-    /// List the exact ranges of a file's data in a comment, so that keelfs can restore the same holes. If the comment
-    /// would be too long, it is left out, and the stored zeros from holes are restored as data.
+    /// If the comment would be too long, it is left out, and the stored zeros from holes are restored as data.
     fn add_exact_ranges(&mut self, ranges: &[Segment]) {
         let pairs: Vec<_> = ranges.iter().map(|range| format!("{},{}", range.offset, range.length)).collect();
         let comment = format!("{PIECES}{}", pairs.join(","));
@@ -216,8 +194,8 @@ impl Encoded {
         self.header.set_number(header::MTIME, member.mtime.seconds.try_into().unwrap_or(0));
         self.set_number_or_record(header::UID, "uid", member.uid.into());
         self.set_number_or_record(header::GID, "gid", member.gid.into());
-        // A hard link shares the times of its file, but gets these records too: some programs apply the times of the
-        // link's member to the file again, and would otherwise replace the exact times.
+        // A hard link gets these records too: some programs apply the times of the link's member to the file again, and
+        // would otherwise replace the exact times.
         self.add("mtime", record::time(member.mtime));
         self.add("atime", record::time(member.atime));
 
@@ -262,9 +240,8 @@ fn encode_map(ranges: &[Segment], size: u64) -> Vec<u8> {
     map
 }
 
-/// The value of the record `GNU.dumpdir`, in which a directory of an incremental backup lists its names. Each name
-/// follows one of GNU tar's letters, `D` for a directory and otherwise `Y`, and ends with a NUL. Another NUL ends the
-/// list. The caller has sorted the names, as GNU tar expects.
+/// The value of the record `GNU.dumpdir`. Each name follows one of GNU tar's letters, `D` for a directory and otherwise
+/// `Y`, and ends with a NUL. Another NUL ends the list. The caller has sorted the names, as GNU tar expects.
 fn encode_names(names: &[ListedName]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for ListedName { name, is_directory } in names {
