@@ -1,9 +1,8 @@
 //! Saves a tree into a tar [archive](keelfs_archive). [`restore`](keelfs_client::restore) loads it again.
 //!
-//! For example, `keelfs backup` asks a node for a *view*, a frozen state of the tree as of, say, log entry 500, and
-//! writes all files of that view into an archive, while programs go on changing the live tree. That archive is a full
-//! backup. The next night, the command writes an *increment*: an archive with only what the entries after 500 have
-//! changed. A full backup and its increments form a chain.
+//! For example, `keelfs backup` writes all files of a view as of log entry 500 into an archive, while programs go on
+//! changing the live tree. That archive is a full backup. The next night, the command writes an *increment*: an archive
+//! with only what the entries after 500 have changed. A full backup and its increments form a *chain*.
 //!
 //! Invariant: an archive shows the tree as of one log entry.
 //!

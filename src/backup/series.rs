@@ -1,8 +1,5 @@
 //! Lists and names the archives in a directory of nightly backups.
 //!
-//! An archive is a full backup, or an *increment*, which has only the changes since the archive before it. A full
-//! backup and the increments after it form a chain. The names of the files show the chains:
-//!
 //! ```text
 //! keelfs-backups                                  marks the directory
 //! keelfs-plan.toml                                says how many archives stay
@@ -10,9 +7,8 @@
 //! 000002-2027-01-01T030000Z-changes.tar.zst       each increment continues the archive before it
 //! ```
 //!
-//! The archives are ordered by the number at the beginning of their names. The time in a name is not reliable, because
-//! a clock may be wrong. An interrupted backup leaves such a name with `.part` appended, which a later run deletes.
-//! Files with other names are never touched.
+//! The archives are ordered by their numbers, because a clock may be wrong. An interrupted backup leaves such a name
+//! with `.part` appended, which a later run deletes. Files with other names are never touched.
 
 use keelfs_archive::{Reader, Start};
 use keelfs_base::durable;
@@ -23,20 +19,19 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// The file that marks a directory of nightly backups. The directory may be the mount point of a backup disk. While
-/// that disk is not mounted, the file is absent, and the directory is refused.
+/// The directory may be the mount point of a backup disk. While that disk is not mounted, this file is absent, and the
+/// directory is refused.
 const MARKER: &str = "keelfs-backups";
 const MARKER_TEXT: &str = "This directory has the nightly backups of keelfs. Keep this file.\n\
                            `keelfs verify DIRECTORY` checks them, and `keelfs restore DIRECTORY` loads the newest one.\n";
 const FULL: &str = "-full.tar.zst";
 const INCREMENT: &str = "-changes.tar.zst";
 
-/// The archives in a directory of nightly backups.
 pub struct Series {
     pub directory: PathBuf,
     /// Oldest first.
     pub archives: Vec<Archive>,
-    /// The files that interrupted backups have left. Their names end with `.part`.
+    /// The files that interrupted backups have left.
     pub unfinished: Vec<PathBuf>,
 }
 
@@ -51,7 +46,7 @@ pub struct Archive {
 }
 
 impl Series {
-    /// Create the marker file in an existing directory, unless the directory has that file already.
+    /// Mark an existing directory.
     pub fn create(directory: &Path) -> Result {
         let marker = directory.join(MARKER);
         if marker.exists() {
@@ -60,7 +55,6 @@ impl Series {
         durable::replace(&marker, MARKER_TEXT.as_bytes(), 0o644).map_err(|why| failed("write to", directory, &why))
     }
 
-    /// List the archives in a directory. Fails if the directory lacks the marker file.
     pub fn open(directory: &Path) -> Result<Series> {
         let unusable = |why: io::Error| failed("use", directory, &why);
         match directory.join(MARKER).metadata() {
@@ -87,19 +81,17 @@ impl Series {
         Ok(series)
     }
 
-    /// Each full backup with its increments, oldest first. If the oldest full backup was deleted, the first chain
-    /// begins with an increment.
+    /// Oldest first. If the oldest full backup was deleted, the first chain begins with an increment.
     pub fn chains(&self) -> Vec<&[Archive]> {
         self.archives.chunk_by(|_, next| !next.is_full).collect()
     }
 
-    /// Whether the newest chain has lost an archive: the chain lacks its full backup, or its numbers skip one.
+    /// Whether the newest chain has lost an archive.
     pub fn has_gap(&self) -> bool {
         let Some(chain @ [first, ..]) = self.chains().pop() else { return false };
         !first.is_full || chain.windows(2).any(|pair| pair[1].number - pair[0].number > 1)
     }
 
-    /// Choose the name for a new archive.
     pub fn next_archive(&self, time: SystemTime, is_full: bool) -> Archive {
         let number = self.archives.last().map_or(1, |last| last.number.saturating_add(1));
         // Some file systems allow no colons.
@@ -121,7 +113,6 @@ impl Archive {
         let (digits, compact) = stem.split_once('-')?;
         let number = digits.parse().ok()?;
 
-        // Put the colons back: `2026-12-31T030000Z` becomes `2026-12-31T03:00:00Z`.
         let with_colons = format!("{}:{}:{}", compact.get(..13)?, compact.get(13..15)?, compact.get(15..)?);
         let time = humantime::parse_rfc3339(&with_colons).ok()?;
         Some(Archive { number, time, is_full: name.ends_with(FULL), path })
@@ -153,10 +144,7 @@ pub fn chain_to(path: &Path) -> Result<Option<Vec<PathBuf>>> {
     Ok(Some(chain.iter().map(|archive| archive.path.clone()).collect()))
 }
 
-/// Why a restore cannot begin with this archive: it is an increment. `None`: the restore can.
-///
-/// An archive is given by its [`Start`], the header in which a backup describes itself. The archive of another program
-/// has no such header, and is given as `None`.
+/// Why a restore cannot begin with this archive, if it cannot. The archive of another program is given as `None`.
 pub fn misplaced_as_first(first: Option<&Start>) -> Option<String> {
     let since = first?.since?;
     Some(format!(
@@ -164,7 +152,7 @@ pub fn misplaced_as_first(first: Option<&Start>) -> Option<String> {
     ))
 }
 
-/// Why `next` is not an increment that continues `previous`. `None`: it is such an increment.
+/// Why `next` does not continue `previous`, if it does not.
 pub fn misplaced_after(previous: Option<&Start>, next: Option<&Start>) -> Option<String> {
     let Some(next @ &Start { since: Some(since), .. }) = next else {
         return Some("it is not an incremental backup, and --then needs one that was made with --since".into());
@@ -179,8 +167,7 @@ pub fn misplaced_after(previous: Option<&Start>, next: Option<&Start>) -> Option
         ));
     }
 
-    // The increment has the changes of the log entries after `since`, up to `next.entry`. It may overlap the previous
-    // archive, but must neither leave a gap nor end earlier.
+    // The increment may overlap the previous archive, but must neither leave a gap nor end earlier.
     if since > previous.entry || next.entry < previous.entry {
         return Some(format!(
             "it has the changes from entry {since} to {}, and the archive before ends at entry {}",
@@ -190,7 +177,6 @@ pub fn misplaced_after(previous: Option<&Start>, next: Option<&Start>) -> Option
     None
 }
 
-/// Read the header in which a backup describes itself. Fails for the archive of another program.
 pub fn start_of(archive: &Path) -> Result<Start, String> {
     let file = File::open(archive).map_err(|why| plain(&why))?;
     Reader::open(Box::new(file))?.start.ok_or_else(|| "`keelfs backup` has not written it".into())

@@ -1,10 +1,7 @@
 //! What a backup reads: a cluster, or the disk of a stopped node.
 //!
-//! Both answer the same queries, so [`save`](super::save) need not know which one it reads. They differ if a disk has
-//! damaged data. A cluster repairs the data from its other nodes. A stopped node cannot, so a backup of its disk saves
-//! only the intact parts of a damaged file.
-//!
-//! A [`Segment`] here is a range of bytes in a file of the tree, and has nothing to do with the segments of the log.
+//! Both answer the same queries. A cluster repairs damaged data from its other nodes. A stopped node cannot, so a
+//! backup of its disk saves only the intact parts of a damaged file.
 
 use bytes::Bytes;
 use keelfs_archive::{SavedSchedule, Segment};
@@ -18,26 +15,20 @@ use std::sync::Arc;
 
 /// Damage is located in blocks of this size.
 const BLOCK_BYTES: u64 = 4096;
-/// A directory is listed in pages of at most so many entries.
 const PAGE_ENTRIES: u32 = 1000;
 
 /// A tree that does not change.
 #[derive(Clone)]
 pub enum Source {
-    /// A client that reads the tree as it was at one moment: from a snapshot, or from a *view*, a state that a node
-    /// keeps for the time of the backup.
+    /// A client that reads from a snapshot or from a view.
     Cluster(Client),
-    /// The state and the log of a stopped node. Paths are resolved from the directory `root`.
+    /// Paths are resolved from the directory `root`.
     Disk { tree: Arc<StoredTree>, root: Ino },
 }
 
-/// Whether all data of a file can be read.
 pub(super) enum Integrity {
     Intact,
-    /// Only the blocks in these ranges can be read.
-    Damaged {
-        intact_parts: Vec<Segment>,
-    },
+    Damaged { intact_parts: Vec<Segment> },
 }
 
 impl Source {
@@ -48,7 +39,6 @@ impl Source {
         }
     }
 
-    /// Answer a query. `T` is the type of the answer to that query.
     pub async fn ask<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
         match self {
             Source::Cluster(client) => client.ask(ask).await,
@@ -73,9 +63,7 @@ impl Source {
         Ok(at)
     }
 
-    /// The next entries of a directory. `None`: there are no more.
-    ///
-    /// `after` is the position (cookie) of the last entry that was read, or 0 at the beginning. The call advances it.
+    /// `after` is the cookie of the last entry that was read, or 0 at the beginning. The call advances it.
     pub(super) async fn next_page(&self, ino: Ino, after: &mut u64) -> Result<Option<Vec<DirectoryEntry>>, Failure> {
         let entries = self.ask(ask::read_directory(ino, *after, PAGE_ENTRIES)).await?.entries;
         let Some(last) = entries.last() else { return Ok(None) };
@@ -85,7 +73,6 @@ impl Source {
 
     /// The ranges in which a file with holes has data. `None`: the file has no holes.
     pub(super) async fn segments(&self, file: &Attributes) -> Result<Option<Vec<Segment>>, Failure> {
-        // `allocated` counts the bytes of data, without the holes.
         if file.allocated == file.size {
             return Ok(None);
         }
@@ -98,26 +85,22 @@ impl Source {
         Ok(Some(segments))
     }
 
-    /// The first offset with data, from this one on.
     async fn next_data(&self, ino: Ino, offset: u64) -> Result<Option<u64>, Failure> {
         let seeks_hole = false;
         self.ask(ask::seek(ino, offset, seeks_hole)).await
     }
 
-    /// The first offset in a hole, from this one on.
     async fn next_hole(&self, ino: Ino, offset: u64) -> Result<Option<u64>, Failure> {
         let seeks_hole = true;
         self.ask(ask::seek(ino, offset, seeks_hole)).await
     }
 
-    /// Read a file from a disk, to find damaged blocks. A cluster repairs its data, so its files count as intact.
     pub(super) async fn check_integrity(&self, file: &Attributes) -> Result<Integrity, Failure> {
         let Source::Disk { tree, .. } = self else { return Ok(Integrity::Intact) };
         // A read stops at the end of the file, so `length` may reach beyond that end.
         let is_intact = |offset, length: u64| tree.read(file.ino, offset, length as u32).is_ok();
         let mut intact = Vec::new();
         let mut is_damaged = false;
-        // Try to read the file piece by piece, skipping its holes. `end` is where the last piece has ended.
         let mut end = 0;
         while let Some(data_offset) = self.next_data(file.ino, end).await? {
             // Round the start of the piece down, so that a search for damage in it reads whole blocks of the file.
@@ -128,7 +111,6 @@ impl Source {
                 continue;
             }
 
-            // Find the damage in this piece block by block.
             for offset in (start..end).step_by(BLOCK_BYTES as usize) {
                 let length = BLOCK_BYTES.min(end - offset);
                 if is_intact(offset, length) {
@@ -141,8 +123,7 @@ impl Source {
         Ok(if is_damaged { Integrity::Damaged { intact_parts: intact } } else { Integrity::Intact })
     }
 
-    /// The schedules by which the cluster takes snapshots. The list is empty if the query is refused, because the
-    /// client has a scoped certificate.
+    /// The schedules of snapshots. A client with a scoped certificate gets none.
     pub async fn schedules(&self) -> Result<Vec<SavedSchedule>, Failure> {
         let schedules = match self.ask(ask::snapshot_settings()).await {
             Err(Failure::Refused(Refusal::NotPermitted)) => Vec::new(),
@@ -157,7 +138,6 @@ impl Source {
     }
 }
 
-/// Add a range after these segments, and join it with the last one if they touch.
 fn append(segments: &mut Vec<Segment>, offset: u64, length: u64) {
     match segments.last_mut() {
         Some(last) if last.end() == offset => last.length += length,

@@ -1,7 +1,7 @@
 //! Checks whether archives can be restored.
 //!
 //! A backup has its checksum at its end. So each archive is read completely, as a restore would read it, but no cluster
-//! is needed. In a chain, each incremental backup must also continue the archive before it.
+//! is needed.
 
 use super::series::{Archive, failed, misplaced_after, misplaced_as_first};
 use keelfs_archive::{Item, Reader, Start};
@@ -19,15 +19,13 @@ pub struct Verdict {
     pub path: PathBuf,
     /// Why the archive cannot be restored. `None`: it can.
     pub error: Option<String>,
-    /// The number of names that were read from the archive.
     pub members: u64,
-    /// The header in which a backup describes itself. `None`: another program has written the archive, or the header
-    /// cannot be read.
+    /// `None`: another program has written the archive, or its start cannot be read.
     pub start: Option<Start>,
 }
 
-/// Verify each archive of a chain. An intact incremental backup gets an error too if it does not continue the archive
-/// before it, or if that archive has an error.
+/// An intact increment gets an error too if it does not continue the archive before it, or if that archive has an
+/// error.
 pub fn of_chain(chain: &[Archive], progress: Progress) -> Result<Vec<Verdict>> {
     let mut verdicts: Vec<Verdict> = Vec::new();
     for archive in chain {
@@ -35,8 +33,7 @@ pub fn of_chain(chain: &[Archive], progress: Progress) -> Result<Vec<Verdict>> {
         let broken_chain = match verdicts.last() {
             Some(last) if last.error.is_some() => Some("it continues an archive that cannot be restored".into()),
             Some(last) => misplaced_after(last.start.as_ref(), verdict.start.as_ref()),
-            // The first archive must be a full backup. The message of `misplaced_as_first` advises an option of the
-            // restore, which would not help here.
+            // The message of `misplaced_as_first` advises an option of the restore, which would not help here.
             None => misplaced_as_first(verdict.start.as_ref()).map(|_| "its full backup is missing".into()),
         };
         verdict.error = verdict.error.or(broken_chain);
@@ -45,7 +42,6 @@ pub fn of_chain(chain: &[Archive], progress: Progress) -> Result<Vec<Verdict>> {
     Ok(verdicts)
 }
 
-/// Fail with the first error in a chain.
 pub(super) fn check_chain(chain: &[Archive], progress: Progress) -> Result<(), String> {
     for verdict in of_chain(chain, progress).map_err(|why| why.to_string())? {
         check_intact(&verdict).map_err(|why| why.to_string())?;
@@ -53,13 +49,12 @@ pub(super) fn check_chain(chain: &[Archive], progress: Progress) -> Result<(), S
     Ok(())
 }
 
-/// Fail if the verdict has an error.
 pub fn check_intact(Verdict { path, error, .. }: &Verdict) -> Result {
     let Some(why) = error else { return Ok(()) };
     Err(Error::new(ErrorKind::Damaged, format!("cannot verify {}: {why}", path.display())))
 }
 
-/// Verify one archive. This fails only if the file cannot be opened; other errors are in the verdict.
+/// This fails only if the file cannot be opened; other errors are in the verdict.
 pub fn of_file(path: &Path, progress: Progress) -> Result<Verdict> {
     let file = File::open(path).map_err(|why| failed("read", path, &why))?;
     // An archive that was just written is still in the page cache. Drop its pages, so that the copy on the disk is
@@ -68,14 +63,13 @@ pub fn of_file(path: &Path, progress: Progress) -> Result<Verdict> {
     Ok(of_stream(path, Box::new(file), progress))
 }
 
-/// Verify one archive that may come from a pipe. `path` only names it in the verdict.
+/// `path` only names the archive in the verdict.
 pub fn of_stream(path: &Path, input: Box<dyn Read + Send>, progress: Progress) -> Verdict {
     let mut verdict = Verdict { path: path.into(), error: None, members: 0, start: None };
     verdict.error = read(input, &mut verdict, progress).err();
     verdict
 }
 
-/// Read an archive to its end, and fill in `start` and `members` of the verdict on the way.
 fn read(input: Box<dyn Read + Send>, verdict: &mut Verdict, progress: Progress) -> Result<(), String> {
     let mut reader = Reader::open(input)?;
     verdict.start.clone_from(&reader.start);

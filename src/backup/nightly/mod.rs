@@ -1,9 +1,8 @@
 //! The rules of the nightly backup: when a backup is due, which archive it continues, and which archives are deleted.
 //!
-//! A timer starts a run each night. The run adds an *increment* (an incremental backup) to the newest chain in the
-//! [directory of backups](super::series), or begins a new chain with a full backup. With `--increments 6`, for example,
-//! every seventh archive is a full backup. Afterwards, the run deletes the chains that are no longer needed. The
-//! settings for all this are a [`Plan`].
+//! A timer starts a run each night. The run adds an increment to the newest chain in the [directory of
+//! backups](super::series), or begins a new chain with a full backup. Afterwards, it deletes the chains that are no
+//! longer needed. The settings for all this are a [`Plan`].
 //!
 //! Decision: before a run adds an increment, it verifies the whole chain, because the increment can be restored only if
 //! all archives before it are intact. Cost: the full backup is read again each night.
@@ -32,23 +31,20 @@ pub struct Subject {
     pub cluster: Uuid,
     /// The directory that is saved, in the form of [`Start::path`](keelfs_archive::Start::path).
     pub path: String,
-    /// What the cluster has recorded of each machine's nightly backup, such as the name of its last archive.
     pub records: Records,
 }
 
 impl Plan {
     /// Whether this archive is so new that no backup is due yet. A timer may fire a little earlier than the night
-    /// before, so an archive counts as recent only for five sixths of the interval. If the archive's time is in the
-    /// future, its distance from `now` counts as its age.
+    /// before, so an archive counts as recent only for five sixths of the interval.
     pub fn is_recent(&self, archive: &Archive, now: SystemTime) -> bool {
         let age = now.duration_since(archive.time).unwrap_or_else(|ahead| ahead.duration());
         age < Duration::from_secs(self.every_seconds) / 6 * 5
     }
 
-    /// Find the archive on which the next increment builds: the last one of the newest chain.
+    /// Find the archive on which the next increment builds.
     ///
-    /// `Ok(None)`: a full backup is due, because there is no chain, or the newest chain has all its increments. `Err`:
-    /// the newest chain cannot be continued, for the reason given, so a new chain must begin early.
+    /// `Ok(None)`: a full backup is due. `Err`: the newest chain cannot be continued, so a new chain must begin early.
     pub fn base(&self, series: &Series, subject: &Subject, progress: Progress) -> Result<Option<PathBuf>, String> {
         let Some(chain @ [.., last]) = series.chains().pop() else { return Ok(None) };
         let increments_in_chain = chain.len() - 1; // The first archive is the full backup.
@@ -59,8 +55,7 @@ impl Plan {
 
         let shown = last.path.display();
         let start = start_of(&last.path).map_err(|why| format!("cannot verify {shown}: {why}"))?;
-        // The run has already called `check_cluster`, which refuses the archives of an unrelated cluster. So another id
-        // means that `keelfs recover` has given the cluster a new id since the archive was made.
+        // The run has already called `check_cluster`, which refuses the archives of an unrelated cluster.
         if start.cluster != subject.cluster {
             return Err(format!("{shown} was made before `keelfs recover`"));
         }
@@ -68,12 +63,12 @@ impl Plan {
             return Err(format!("{shown} is a backup of {}, not of {}", start.path, subject.path));
         }
 
-        // Continue the chain only if the cluster has recorded its last archive. That proves that the cluster still has
-        // the log entries from which the archive was made, because the record is a later entry than those.
+        // The record is a later log entry than those from which the archive was made, so it proves that the cluster
+        // still has them.
         //
-        // Otherwise an increment could miss changes, because it has only those after the log index of the last archive.
-        // Suppose that this index is 900, and that the nodes' disks have since returned to index 800. The cluster then
-        // has other entries 801 to 900, whose changes no archive would contain.
+        // Otherwise an increment could miss changes. Suppose that the last archive has index 900, and that the nodes'
+        // disks have since returned to index 800. The cluster then has other entries 801 to 900, whose changes no
+        // archive would contain.
         let is_recorded = subject.records.0.values().any(|record| record.made == Some(last.name()));
         if !is_recorded {
             return Err(format!(

@@ -19,13 +19,11 @@ pub const CLOCK_MARGIN: Duration = Duration::from_secs(3600);
 /// The flags of `keelfs nightly on`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// Where the archives are.
     pub directory: PathBuf,
-    /// How many *chains* are kept. A chain is a full backup with the incremental backups that continue it.
+    /// How many chains are kept.
     pub keep: u32,
-    /// How many incremental backups follow each full backup.
+    /// How many increments follow each full backup.
     pub increments: u32,
-    /// The interval between two backups.
     pub every_seconds: u64,
 }
 
@@ -40,13 +38,11 @@ struct StoredPlan {
 impl Plan {
     pub const INCREMENTS_MAX: u32 = 500;
 
-    /// The plan for flags that were never given.
     pub fn default_for(directory: &Path) -> Plan {
         Plan { directory: directory.into(), keep: 4, increments: 6, every_seconds: 24 * 3600 }
     }
 
-    /// The plan that is stored in a directory of backups. `None`: the directory is new, or only releases up to 0.11.0
-    /// have used it.
+    /// `None`: the directory is new, or only releases up to 0.11.0 have used it.
     pub fn stored_in(directory: &Path) -> Result<Option<Plan>> {
         let file = directory.join(PLAN_FILE);
         let bytes = match std::fs::read(&file) {
@@ -59,12 +55,10 @@ impl Plan {
         Ok(Some(Plan { directory: directory.into(), keep, increments, every_seconds }))
     }
 
-    /// Where this plan is stored.
     pub fn file(&self) -> PathBuf {
         self.directory.join(PLAN_FILE)
     }
 
-    /// Store this plan in its directory.
     pub fn store(&self) -> Result {
         let file = self.file();
         let Plan { keep, increments, every_seconds, .. } = *self;
@@ -74,8 +68,7 @@ impl Plan {
         durable::replace(&file, text.as_bytes(), 0o644).map_err(|why| failed("write", &file, &why))
     }
 
-    /// These settings, but with the most incremental backups that a chain may have. A run whose full backup has failed
-    /// uses them to continue the newest chain instead.
+    /// A run whose full backup has failed uses these settings to continue the newest chain instead.
     ///
     /// `--increments 0` is not raised, because its user relies on each archive being complete by itself.
     pub fn with_longest_chains(&self) -> Plan {
@@ -84,8 +77,7 @@ impl Plan {
     }
 }
 
-/// Whether a backup that was made at `time` is still new enough. It is overdue after one and a half intervals. A time
-/// that is further in the future than clocks may differ is not accepted either.
+/// A backup is overdue after one and a half intervals, or if its time is further in the future than clocks may differ.
 pub fn is_on_time(time: SystemTime, every_seconds: u64, now: SystemTime) -> bool {
     match now.duration_since(time) {
         Ok(age) => age <= Duration::from_secs(every_seconds).saturating_mul(3) / 2,

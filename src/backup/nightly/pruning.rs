@@ -1,7 +1,4 @@
-//! Decides which old backups are deleted after a nightly backup.
-//!
-//! Backups are deleted in whole chains. A *chain* is the archive of a full backup, and the incremental archives that
-//! follow it. With `--increments 6`, a complete chain has seven archives.
+//! Decides which old chains are deleted after a nightly backup.
 //!
 //! Keeping the newest `--keep` chains is not enough. Take `--keep 2 --increments 6`: right after a full backup, the two
 //! newest chains reach back seven nights. But a run begins a new chain early if it finds the newest one damaged, for
@@ -23,7 +20,6 @@ use super::super::verify::{Progress, check_chain};
 use super::plan::Plan;
 use std::time::Duration;
 
-/// What to do with the older chains.
 pub struct Pruning {
     /// The archives to delete, oldest first.
     pub surplus: Vec<Archive>,
@@ -33,10 +29,9 @@ pub struct Pruning {
 }
 
 impl Plan {
-    /// Find the archives to delete. The newest intact chains are kept until they meet both promises, and all older
-    /// chains are surplus. The caller has already verified the newest chain.
+    /// The caller has already verified the newest chain.
     pub fn pruning(&self, series: &Series, progress: Progress) -> Pruning {
-        // The chains are listed oldest first. Those before `first_kept` are surplus, if all newer ones are intact.
+        // The chains before `first_kept` are surplus, if all newer ones are intact.
         let mut chains = chains_of_newest_path(series);
         let mut first_kept = self.surplus_chains(&chains);
         let mut damage = Vec::new();
@@ -50,7 +45,6 @@ impl Plan {
                 break;
             }
             if let Err(why) = check_chain(chains[position], progress) {
-                // A damaged chain does not count towards the promises, so older chains are kept instead.
                 damage.push(why);
                 chains.remove(position);
                 first_kept = self.surplus_chains(&chains);
@@ -69,7 +63,6 @@ impl Plan {
     fn surplus_chains(&self, chains: &[&[Archive]]) -> usize {
         let mut missing_history = self.promised_history();
 
-        // Go back from the newest archive, until both promises are met.
         let mut newer: Option<&Archive> = None;
         for (older_chains, chain) in chains.iter().enumerate().rev() {
             for archive in chain.iter().rev() {
@@ -95,7 +88,7 @@ impl Plan {
         interval.saturating_mul(intervals).saturating_sub(interval / 2)
     }
 
-    /// The time from one archive to the next, up to one interval. If a clock was set back, it counts as zero.
+    /// If a clock was set back, the time counts as zero.
     fn history_between(&self, archive: &Archive, next: &Archive) -> Duration {
         let gap = next.time.duration_since(archive.time).unwrap_or_default();
         gap.min(Duration::from_secs(self.every_seconds))

@@ -1,12 +1,8 @@
 //! What the cluster knows of nightly backups.
 //!
-//! Each machine that makes nightly backups keeps a *record* of them in an extended attribute of the root directory. The
-//! records have two uses:
-//!
-//! * `keelfs status` reads them to report backups that have failed or are overdue.
-//! * They show whether an incremental backup may continue an archive. That is allowed only while a record names the
-//!   archive. Suppose that the nodes' disks have returned to a state from before the archive: an incremental backup
-//!   would then miss changes. The name was recorded after the archive was made, so such a return removes the name too.
+//! Each machine that makes nightly backups keeps a *record* of them in an extended attribute of the root directory.
+//! `keelfs status` reads the records to report backups that have failed or are overdue. And an increment may continue
+//! an archive only while a record names it (see [`Plan::base`]).
 //!
 //! Records describe the cluster, not its files. So backups omit them, and a restore of the root keeps the present ones.
 
@@ -24,9 +20,7 @@ use std::time::SystemTime;
 /// The state of one machine's nightly backup. It is stored as JSON, so a new field needs a default.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct NightlyRecord {
-    /// Where the machine puts its archives.
     pub directory: PathBuf,
-    /// The interval between two backups.
     pub every_seconds: u64,
     /// When the machine began to use the directory.
     pub since: SystemTime,
@@ -34,7 +28,6 @@ pub struct NightlyRecord {
     pub newest: Option<SystemTime>,
     /// The name of the last archive that the machine has made.
     pub made: Option<String>,
-    /// Whether the machine's last run has failed.
     pub has_failed: bool,
 }
 
@@ -55,8 +48,6 @@ impl Records {
         Ok(Records::parse(&client.ask(ask::details(Ino::ROOT)).await?.xattrs))
     }
 
-    /// Whether the newest backup in this record's directory is too old, or has a time far in the future.
-    ///
     /// The first of these times that exists decides:
     ///
     /// 1. The newest backup in any record with this directory, because several machines may share one directory. Times
@@ -71,8 +62,7 @@ impl Records {
     }
 }
 
-/// Apply `change` to the record of a machine, and store the result. If the machine has no record, or `plan` names
-/// another directory than the record does, `change` gets a new record.
+/// If the machine has no record, or `plan` names another directory than the record does, `change` gets a new record.
 pub async fn update(
     client: &Client,
     machine: &str,
@@ -84,7 +74,6 @@ pub async fn update(
     let mut record = old.unwrap_or_else(|| NightlyRecord::new(plan, SystemTime::now()));
     record.every_seconds = plan.every_seconds;
     change(&mut record);
-    // Serializing fails only for a path that is not UTF-8, or for a time before 1970.
     let value = serde_json::to_vec(&record).expect("the settings were text, and the times are after 1970").into();
     client.run(Command::SetXattr { ino: Ino::ROOT, name: attribute(machine), value, mode: XattrMode::Any }).await
 }

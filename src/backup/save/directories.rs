@@ -1,11 +1,4 @@
 //! Walks through the directories of a backup, depth first, and writes each into the archive.
-//!
-//! A directory is listed in pages of many entries. The directory itself is written first, then the files of a page, and
-//! then the subdirectories of that page. Each name that is written becomes one *member* of the archive.
-//!
-//! An [*increment*](super::increment) contains only what has changed after the log index `since`, that of an earlier
-//! backup. It also contains everything below a directory that was moved after that index: the inodes there may be
-//! unchanged, but the earlier backup has them at other paths.
 
 use super::read_ahead::prefetch;
 use super::walk::{Error, FirstName, Walk, is_socket, member};
@@ -16,7 +9,6 @@ use keelfs_fs::{Attributes, DirectoryEntry, FileKind, Ino};
 use keelfs_proxy::ask;
 use std::vec::IntoIter;
 
-/// Files whose attributes and contents are read ahead.
 const FILES_AHEAD: usize = 64;
 
 /// A directory whose entries are being written.
@@ -24,7 +16,7 @@ struct OpenDirectory {
     pub(super) path: Vec<u8>,
     scope: Scope,
     pub(super) ino: Ino,
-    /// The position (cookie) of the last entry that was listed, or 0 before the first page.
+    /// The cookie of the last entry that was listed, or 0 before the first page.
     after: u64,
     /// The subdirectories in the current page that are still to be written.
     subdirectories: IntoIter<DirectoryEntry>,
@@ -51,7 +43,6 @@ impl Walk<'_, '_> {
         // The directories from the top down to the current one.
         let mut stack = vec![self.open_directory(top, Vec::new(), scope).await?];
         while let Some(directory) = stack.last_mut() {
-            // Descend into the next subdirectory of the current page.
             if let Some(entry) = directory.subdirectories.next() {
                 let path = join(&directory.path, &entry);
                 let subdirectory = self.open_directory(entry.attributes, path, directory.scope).await?;
@@ -59,7 +50,6 @@ impl Walk<'_, '_> {
                 continue;
             }
 
-            // The page is done. Write the files of the next page, or leave the directory after its last page.
             let page = self.source.next_page(directory.ino, &mut directory.after).await;
             let Some(page) = page.map_err(|failure| self.failed(&directory.path, failure))? else {
                 stack.pop();
@@ -73,7 +63,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// Begin with a directory, and write its member if it belongs to the backup.
+    /// Writes the directory's member if it belongs to the backup.
     async fn open_directory(
         &mut self,
         found: Attributes,
@@ -85,7 +75,6 @@ impl Walk<'_, '_> {
         let is_moved = self.since.is_some_and(|since| details.moved > since);
         let scope = if is_moved { Scope::Everything } else { inherited_scope };
 
-        // In an increment, the member of a directory lists all its names, so that a restore can delete the others.
         let is_increment = self.since.is_some();
         let listing = if is_increment { Some(self.list_directory(found.ino).await.map_err(failed)?) } else { None };
 
@@ -115,8 +104,8 @@ impl Walk<'_, '_> {
             } else if directory.scope == Scope::Everything || self.is_included(&entry.attributes) {
                 wanted.push(entry);
             } else if entry.attributes.nlink > 1 {
-                // An earlier archive has this unchanged file under this name. Remember the name, so that a further name
-                // below a moved directory can be written as a link, without the data.
+                // An earlier archive has this unchanged file. Remember the name, so that a further name below a moved
+                // directory can be written as a link.
                 let first = FirstName { path: join(&directory.path, &entry), is_written: false };
                 self.first_names.entry(entry.attributes.ino).or_insert(first);
             }

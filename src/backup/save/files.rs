@@ -1,12 +1,4 @@
-//! Writes one file of a backup into the archive: its *member*, which has the name and the attributes, and then its
-//! data.
-//!
-//! A file with hard links is written under the first name that the walk finds, and its other names become links to that
-//! name.
-//!
-//! The walk reads ahead, so each file arrives as a [`Prefetched`]: with its metadata, and with its content if it is
-//! small and has no holes. If the backup reads the disk of a stopped node, a file may be *damaged*: only some of its
-//! ranges, the *intact parts*, can still be read.
+//! Writes one file of a backup into the archive: its member, and then its data.
 
 use super::read_ahead::{Data, Prefetched};
 use super::walk::{Error, FirstName, Walk, member};
@@ -16,14 +8,13 @@ use keelfs_base::limits::NAME_BYTES_MAX;
 use keelfs_client::restore::{PIECE_BYTES, in_task};
 use keelfs_fs::{DirectoryEntry, FileKind, Ino};
 
-/// A file whose content was not read ahead is read in pieces. So many pieces are requested at a time.
 const PIECES_AHEAD: usize = 8;
 /// The intact parts of a damaged file are saved under its name with this suffix, so that no program mistakes them for
 /// the complete file.
 pub const DAMAGED_SUFFIX: &str = ".keelfs-damaged";
 
 impl Walk<'_, '_> {
-    /// Write the member for anything but a directory or a socket, and the data of a regular file.
+    /// For anything but a directory or a socket.
     pub(super) async fn write_file(&mut self, path: Vec<u8>, found: Prefetched) -> Result<(), Error> {
         let attributes = found.entry.attributes;
         if let Data::Damaged { intact_parts } = &found.data {
@@ -54,7 +45,6 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// The kind of the member for the first name of a file.
     async fn member_kind(&self, path: &[u8], found: &Prefetched) -> Result<MemberKind, Error> {
         if let Data::LinkTarget(target) = &found.data {
             return Ok(MemberKind::Symlink { target: target.to_vec() });
@@ -64,7 +54,7 @@ impl Walk<'_, '_> {
             FileKind::Fifo => MemberKind::Fifo,
             FileKind::CharDevice => MemberKind::CharDevice { rdev: attributes.rdev },
             FileKind::BlockDevice => MemberKind::BlockDevice { rdev: attributes.rdev },
-            // Only a regular file remains. If it has holes, `segments` lists the ranges that have data.
+            // Only a regular file remains.
             _ => {
                 let segments = self.source.segments(attributes).await.map_err(|failure| self.failed(path, failure))?;
                 MemberKind::File(Content { size: attributes.size, segments })
@@ -72,8 +62,7 @@ impl Walk<'_, '_> {
         })
     }
 
-    /// Report a file as damaged, and write its intact parts, with holes between them, under a name that ends with
-    /// [`DAMAGED_SUFFIX`]. If no part is intact, or that name would be too long, the file is only reported.
+    /// Report a file as damaged, and write its intact parts, with holes between them.
     async fn write_damaged_file(&mut self, path: Vec<u8>, found: &Prefetched, intact: &[Segment]) -> Result<(), Error> {
         let DirectoryEntry { name, attributes, .. } = &found.entry;
         self.omitted.damaged.push(self.top.join(&path));
@@ -89,10 +78,8 @@ impl Walk<'_, '_> {
         Ok(self.writer.pad()?)
     }
 
-    /// Read the data of a file in pieces, several at a time, and write the pieces in order.
     async fn write_content(&mut self, ino: Ino, content: &Content, path: &[u8]) -> Result<(), Error> {
         let source = self.source;
-        // The archive stores the ranges of data extended to whole tar blocks, and leaves out the holes between them.
         let ranges = content.blocks().into_iter().flat_map(split_into_pieces);
         let read = |Segment { offset, length }| {
             let source = source.clone();

@@ -1,6 +1,4 @@
-//! Decides which names belong to an incremental backup.
-//!
-//! An *increment* contains only what has changed since the log entry of an earlier backup:
+//! Decides which names belong to an increment:
 //!
 //! * All names of an inode that has changed. A rename or a new link counts as a change of the inode.
 //! * Everything below a directory that was moved ([`Details::moved`]). The inodes there have not changed, but the
@@ -16,7 +14,6 @@ use keelfs_archive::ListedName;
 use keelfs_fs::{Attributes, DirectoryEntry, FileKind, Ino};
 use keelfs_proxy::{Failure, ask};
 
-/// The entries of a directory, as an increment lists them.
 pub(super) struct Listing {
     /// Sorted, and without sockets.
     pub(super) names: Vec<ListedName>,
@@ -38,13 +35,12 @@ impl Walk<'_, '_> {
         self.has_changed(file) || self.first_names.get(&file.ino).is_some_and(|first| first.is_written)
     }
 
-    /// Whether the inode has changed since the earlier backup. For a full backup, every inode counts as changed.
     pub(super) fn has_changed(&self, found: &Attributes) -> bool {
         self.since.is_none_or(|since| found.change > since)
     }
 
-    /// Whether `top`, the directory that is being saved, or a directory above it was moved since the earlier backup.
-    /// That backup may then have saved another directory at the same path, so the increment must contain everything.
+    /// If `top` or a directory above it was moved, the earlier backup may have saved another directory at the same
+    /// path. The increment must then contain everything.
     pub(super) async fn is_in_moved_directory(&self, top: Ino) -> Result<bool, Failure> {
         let Some(since) = self.since else { return Ok(false) };
         let mut at = top;

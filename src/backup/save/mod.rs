@@ -1,11 +1,9 @@
-//! Walks through a tree, and writes it into a tar archive. Each name in the tree becomes one *member* of the archive.
+//! Walks through a tree, and writes it into a tar archive.
 //!
-//! A directory is listed in pages of many entries. The directory itself is written first, then the files of a page, and
-//! then the subdirectories of that page. A file with hard links is written under the first name that the walk finds,
-//! and its other names become links to that name. So the memory holds only one page of each directory on the current
-//! path, and these first names. The attributes and contents of small files are read ahead, many at a time.
-//!
-//! An *increment* contains only what has changed since the log entry of an earlier backup.
+//! A directory is listed in pages. The directory itself is written first, then the files of a page, and then the
+//! subdirectories of that page. A file with hard links is written under the first name that the walk finds, and its
+//! other names become links to that name. So the memory holds only one page of each directory on the current path, and
+//! these first names.
 //!
 //! | file | contents |
 //! |---|---|
@@ -30,8 +28,8 @@ use keelfs_fs::LogIndex;
 use std::collections::HashMap;
 use walk::Walk;
 
-/// Write the tree below the directory `top`. With `since`, write an increment: only what the log entries after `since`
-/// have changed. `progress` is called with the number of members and of bytes that were written so far.
+/// With `since`, write an increment: only what the log entries after `since` have changed. `progress` is called with
+/// the number of members and of bytes that were written so far.
 pub async fn save(
     source: &Source,
     top: &TreePath,

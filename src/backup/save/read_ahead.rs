@@ -1,7 +1,5 @@
-//! Reads the attributes and the contents of small files ahead, while a backup still writes earlier files.
-//!
-//! A [backup](super) writes one file after the other into its archive. If it also read them one by one from a cluster,
-//! it would wait for several round trips for each file, however small. So it reads many files at a time.
+//! Reads the attributes and the contents of small files ahead. One by one, each file would cost several round trips,
+//! however small.
 
 use crate::source::{Integrity, Source};
 use bytes::Bytes;
@@ -9,30 +7,26 @@ use keelfs_archive::Segment;
 use keelfs_fs::{Attributes, Details, DirectoryEntry, FileKind};
 use keelfs_proxy::{Failure, ask};
 
-/// Files up to this size are read ahead.
 const SMALL_BYTES: u64 = 128 << 10;
 
-/// What was read ahead of a file.
 pub(super) struct Prefetched {
     pub(super) entry: DirectoryEntry,
     pub(super) details: Details,
     pub(super) data: Data,
 }
 
-/// What was read ahead of a file's data.
 pub(super) enum Data {
-    /// The target of a symbolic link.
     LinkTarget(Bytes),
     /// The whole content of a small regular file without holes.
     Content(Bytes),
     /// The file is large or has holes, or is of a kind that has no data.
     NotRead,
-    /// Only these ranges can still be read. That happens only on the disk of a stopped node, which cannot repair the
-    /// data from other nodes.
-    Damaged { intact_parts: Vec<Segment> },
+    /// Only these ranges can still be read.
+    Damaged {
+        intact_parts: Vec<Segment>,
+    },
 }
 
-/// Read what is needed to write this entry, except the content of a file that is large or has holes.
 pub(super) async fn prefetch(source: &Source, entry: &DirectoryEntry) -> Result<Prefetched, Failure> {
     let Attributes { ino, kind, .. } = entry.attributes;
     let data = match kind {

@@ -1,8 +1,4 @@
-//! The state and the results of a walk that writes a tree into a tar archive. Each name becomes one *member* of the
-//! archive.
-//!
-//! A [backup](super) reads the tree from a cluster, or from the disk of a stopped node. It is either full, or an
-//! *increment*, which contains only what has changed since an earlier backup.
+//! The state and the results of a walk that writes a tree into a tar archive.
 
 use crate::source::Source;
 use keelfs_archive::{Member, MemberKind, Writer};
@@ -16,15 +12,13 @@ use std::io;
 /// What an archive lacks.
 #[derive(Default)]
 pub struct Omitted {
-    /// The number of sockets. An archive cannot contain them.
+    /// An archive cannot contain sockets.
     pub sockets: u64,
-    /// The files whose data is damaged on the disk of a stopped node, which cannot repair the data from other nodes.
+    /// The files whose data is damaged on the disk of a stopped node.
     pub damaged: Vec<TreePath>,
 }
 
-/// Why a tree cannot be saved.
 pub enum Error {
-    /// The archive cannot be written.
     Archive(io::Error),
     /// This path of the tree cannot be read.
     Call(TreePath, Failure),
@@ -42,18 +36,16 @@ impl From<io::Error> for Error {
 pub(super) struct Walk<'a, 'w> {
     pub(super) source: &'a Source,
     pub(super) writer: &'a mut Writer<'w>,
-    /// For an increment: the log index at which the earlier backup has saved the tree. `None`: a full backup.
+    /// `None`: a full backup.
     pub(super) since: Option<LogIndex>,
-    /// The first name of each file with hard links that the walk has found so far.
     pub(super) first_names: HashMap<Ino, FirstName>,
     pub(super) omitted: Omitted,
-    /// Is called with the number of members and of bytes that were written so far.
     pub(super) progress: &'a mut dyn FnMut(u64, u64),
     /// The saved directory.
     pub(super) top: &'a TreePath,
 }
 
-/// The first name of a file with hard links. The other names are written as links to it.
+/// The first name of a file with hard links.
 pub(super) struct FirstName {
     pub(super) path: Vec<u8>,
     /// Whether this archive contains the file. If not, the file is unchanged, and an earlier archive has it at `path`.
@@ -70,8 +62,7 @@ impl Walk<'_, '_> {
     }
 }
 
-/// Describe an inode for the archive. The extended attributes in which the root records the nightly backups are left
-/// out, because they describe the cluster and not its files.
+/// The records of the nightly backup are left out, because they describe the cluster and not its files.
 pub(super) fn member(path: Vec<u8>, found: &Attributes, details: &Details, kind: MemberKind) -> Member {
     let Attributes { mode, uid, gid, atime, mtime, .. } = *found;
     let xattrs = details.xattrs.iter().filter(|(name, _)| !is_record(name)).cloned().collect();
