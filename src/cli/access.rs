@@ -1,8 +1,7 @@
 //! Checks that a mount would allow a change, if the user has named the file through that mount.
 //!
-//! Subcommands send their changes straight to the nodes, which check only the certificate. For example, `keelfs rm
-//! note` in a read-only mount would remove the file, although `rm note` fails there. So the subcommand first asks the
-//! mount with access(2) whether the caller may write to the directory.
+//! Subcommands send their changes straight to the nodes, which check only the certificate. Without this check, `keelfs
+//! rm note` in a read-only mount would remove the file.
 //!
 //! This prevents mistakes, and is no protection: a path in the tree, such as `/app/note`, is not checked.
 
@@ -39,7 +38,6 @@ pub enum Change {
 }
 
 impl Change {
-    /// A write with this argument `--ttl`.
     pub fn with_ttl(ttl: Option<Ttl>) -> Change {
         if ttl.is_some_and(|ttl| ttl.ns > 0) { Change::Expire } else { Change::Write }
     }
@@ -50,8 +48,8 @@ impl Change {
 pub async fn check(remote: &Remote, given: &GivenPath, path: &TreePath, change: Change) -> ExitResult {
     let GivenPath::Local(typed) = given else { return Ok(()) };
 
-    // Check the named path, and then each directory that a recursive change reaches. A large tree takes long, so each
-    // of these steps has the whole time limit. With `./` in front, even a bare name has a parent to check.
+    // A large tree takes long, so each step has the whole time limit. With `./` in front, even a bare name has a parent
+    // to check.
     let top = Path::new(".").join(typed);
     let mut unchecked = run_step(remote, path, top, move |local| check_top(local, change))?;
     while let Some(directory) = unchecked.pop() {
@@ -61,13 +59,11 @@ pub async fn check(remote: &Remote, given: &GivenPath, path: &TreePath, change: 
     Ok(())
 }
 
-/// Like [`check`], for the source of a move from `from` to `to`. `given` is the argument that names `from`.
+/// Like [`check`], for the source of a move.
 pub async fn check_moved(remote: &Remote, given: &GivenPath, from: &TreePath, to: &TreePath) -> ExitResult {
     check(remote, given, from, Change::Unlink).await?;
 
-    // A directory that gets another parent must itself be writable, because its entry `..` changes. Finding out whether
-    // `from` is a directory takes a query. Skip the query if the parent stays the same, or if the user has given a path
-    // in the tree, which `check` always accepts.
+    // A directory that gets another parent must itself be writable, because its entry `..` changes.
     let keeps_parent = from.as_ref().parent() == to.as_ref().parent();
     let is_given_in_tree = matches!(given, GivenPath::Tree(_));
     if keeps_parent || is_given_in_tree {
@@ -80,8 +76,8 @@ pub async fn check_moved(remote: &Remote, given: &GivenPath, from: &TreePath, to
     Ok(())
 }
 
-/// Runs `step` on the local path `local` with a time limit, because the mount may never answer. Returns what the step
-/// returns: the directories whose entries must be checked next. `path`, in the tree, is for the advice in an error.
+/// Runs `step` with a time limit, because the mount may never answer. Returns the directories whose entries must be
+/// checked next.
 fn run_step(
     remote: &Remote,
     path: &TreePath,
@@ -98,8 +94,7 @@ fn run_step(
             ErrorKind::TimedOut | ErrorKind::NotConnected => Exit::Unavailable,
             _ => Exit::Failed,
         };
-        // With a local path, the subcommand could find the cluster through the path's mount. A path in the tree names
-        // no mount, so a user who follows this advice may have to name the cluster too.
+        // A path in the tree names no mount, so the user may have to name the cluster too.
         let advice = format!(
             "to bypass the mount, give the path in the tree, {}; if you have several clusters, also give --node",
             shell_word(path.as_ref())
@@ -108,21 +103,18 @@ fn run_step(
     })
 }
 
-/// Checks the path that the user has named. Returns that path if it is a directory and the change also reaches below
-/// it, and otherwise nothing.
+/// Checks the path that the user has named. Returns that path if the change also reaches below it.
 fn check_top(local: &Path, requested: Change) -> io::Result<Vec<PathBuf>> {
     let file = local.symlink_metadata().ok();
     let is_link = file.as_ref().is_some_and(|file| file.is_symlink());
-    // If `local` is no directory, a restore creates or replaces the name, which changes only the parent.
+    // If `local` is no directory, a restore changes only the parent.
     let change = if requested == Change::Restore && !local.is_dir() { Change::Unlink } else { requested };
     let is_write = matches!(change, Change::Write | Change::Expire | Change::Restore);
     let is_unlink = matches!(change, Change::Unlink | Change::UnlinkAll);
 
-    // Given a symbolic link, some subcommands replace the link, which changes its parent, and others write to its
-    // target. So for a link, both must be allowed.
+    // Some subcommands replace a symbolic link, and others write to its target. So both must be allowed.
     let may_replace_link = is_write && is_link;
     let changes_parent = file.is_none() || is_unlink || may_replace_link;
-    // If the parent is missing too, the nearest existing ancestor is the directory that gets a new entry.
     if changes_parent && let Some(parent) = local.ancestors().skip(1).find(|above| above.exists()) {
         check_writable(parent)?;
     }
@@ -135,7 +127,7 @@ fn check_top(local: &Path, requested: Change) -> io::Result<Vec<PathBuf>> {
         _ => {}
     }
 
-    // `is_dir` follows a symbolic link. A removal takes away only the link, and nothing below the link's target.
+    // A removal takes away only a link, and nothing below the link's target.
     let is_recursive = change == Change::Restore || (change == Change::UnlinkAll && !is_link);
     Ok(if is_recursive && local.is_dir() { vec![local.into()] } else { Vec::new() })
 }
@@ -192,7 +184,6 @@ fn check_entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(subdirectories)
 }
 
-/// Asks the mount whether the caller may change this file. A change in a directory also needs the right to search it.
 fn check_writable(local: &Path) -> io::Result<()> {
     let search = if local.is_dir() { Access::EXEC_OK } else { Access::empty() };
     Ok(accessat(CWD, local, Access::WRITE_OK | search, AtFlags::EACCESS)?)

@@ -1,8 +1,8 @@
 //! The settings of a node in a file, for `keelfs serve --config FILE`.
 //!
-//! Each flag of `serve` has a key with its name. The file is translated into flags, which clap parses like all others:
-//! the line `scrub-rate = "4M"` becomes `--scrub-rate=4M`. So keys and flags have the same syntax and the same errors,
-//! and a new flag has a key at once. A flag on the command line wins over the file.
+//! The file is translated into flags, which clap parses like all others: the line `scrub-rate = "4M"` becomes
+//! `--scrub-rate=4M`. So keys and flags have the same syntax and the same errors, and a new flag has a key at once. A
+//! flag on the command line wins over the file.
 //!
 //! Deliberately absent: a default file. Without `--config`, `serve` reads none.
 
@@ -21,24 +21,19 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 
 const SERVE: &str = "serve";
-/// The flag that names the file. It has no key.
 const CONFIG: &str = "config";
-/// The width of the comments in the [`template`].
 const COMMENT_WIDTH: usize = 100;
-/// The keys and values that the [`template`] sets, because a node that is installed from the keelfs package needs other
-/// values than the defaults of `serve`.
+/// The values in which the package's node differs from the defaults of `serve`.
 const PACKAGE_SETTINGS: [(&str, &str); 2] = [("tls", "/etc/keelfs/keys"), ("mount", MOUNT_POINT)];
 
-/// A key of the file with its value, as flags of `serve`.
 struct Setting {
     /// clap's id of the flag.
     id: String,
-    /// The flag, once for each value, as in `--scrub-rate=4M`. Empty for a switch that is off.
+    /// The flag, once for each value. Empty for a switch that is off.
     argv: Vec<OsString>,
 }
 
-/// Completes the arguments of `serve` with the settings in the file that `--config` names, if any. `argv` is the whole
-/// command line, from which `args` was parsed.
+/// Adds the settings in the file of `--config`, if any. `args` was parsed from `argv`.
 pub fn complete(args: ServeArgs, argv: Vec<OsString>) -> ExitResult<ServeArgs> {
     match &args.config {
         Some(file) => with_file(file, argv),
@@ -52,7 +47,6 @@ pub fn load(file: &Path) -> ExitResult<Settings> {
     Ok(Settings { data, listen, tls, mount, options })
 }
 
-/// Parses the command line `argv` together with the settings in `file`.
 fn with_file(file: &Path, argv: Vec<OsString>) -> ExitResult<ServeArgs> {
     let text =
         read(file).map_err(|why| ExitError::setup(format!("cannot read {}: {}", file.display(), plain(&why))))?;
@@ -71,12 +65,10 @@ fn reworded_for_file(error: &clap::Error) -> String {
     let text = error.to_string();
     let first_paragraph: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
     let line = first_paragraph.join(" ");
-    // clap speaks of "required arguments" such as `--metrics`, but the file has settings, with keys without dashes.
     line.trim_start_matches("error: ").replace("required arguments", "settings").replace("--", "")
 }
 
-/// Adds the settings to the command line `argv`, and parses the result. A setting whose flag is already in `argv` is
-/// left out, so that the command line wins.
+/// Adds the settings whose flags `argv` lacks, and parses the result.
 fn with_settings(mut argv: Vec<OsString>, settings: Vec<Setting>) -> Result<ServeArgs, clap::Error> {
     // The first parse only finds out which flags the command line has.
     let given = CommandLine::command().try_get_matches_from(&argv)?;
@@ -97,7 +89,6 @@ fn with_settings(mut argv: Vec<OsString>, settings: Vec<Setting>) -> Result<Serv
     }
 }
 
-/// What is wrong in the file, and at which byte.
 struct FileError {
     offset: usize,
     why: String,
@@ -118,7 +109,6 @@ fn parse_settings(text: &str) -> Result<Vec<Setting>, FileError> {
     Ok(settings)
 }
 
-/// Translates one key of the file and its value into flags.
 fn parse_setting(serve: &Command, name: &str, value: &DeValue) -> Result<Setting, String> {
     let Some(arg) = flags_with_key(serve).find(|arg| key(arg) == name) else {
         let known: Vec<_> = flags_with_key(serve).map(key).collect();
@@ -129,19 +119,16 @@ fn parse_setting(serve: &Command, name: &str, value: &DeValue) -> Result<Setting
     Ok(Setting { id: arg.get_id().to_string(), argv })
 }
 
-/// clap's description of the subcommand `serve`.
 fn serve_command() -> Command {
     let line = CommandLine::command();
     line.find_subcommand(SERVE).cloned().unwrap_or_default()
 }
 
-/// The flags of `serve` that have a key in the file: all but the hidden flags and `--config`.
 fn flags_with_key(serve: &Command) -> impl Iterator<Item = &Arg> {
     serve.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_id() != CONFIG)
 }
 
-/// The key of a flag in the file, which is its long name. `-o` has no long name, so its key is clap's id of the flag:
-/// the name of the field in [`ServeArgs`], `options`.
+/// `-o` has no long name, so its key is the name of its field in [`ServeArgs`], `options`.
 fn key(arg: &Arg) -> &str {
     arg.get_long().unwrap_or(arg.get_id().as_str())
 }
@@ -158,7 +145,6 @@ fn is_list(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::Append)
 }
 
-/// The type of value that the key of this flag takes, for an error message.
 fn expected_type(arg: &Arg) -> &'static str {
     match arg {
         _ if is_switch(arg) => "true or false",
@@ -168,7 +154,7 @@ fn expected_type(arg: &Arg) -> &'static str {
     }
 }
 
-/// Translates the value of a key into words of the command line. `None`: the value has the wrong type for the flag.
+/// `None`: the value has the wrong type for the flag.
 fn to_argv(arg: &Arg, value: &DeValue) -> Option<Vec<OsString>> {
     let flag = match arg.get_long() {
         Some(long) => format!("--{long}"),
@@ -191,13 +177,13 @@ fn to_argv(arg: &Arg, value: &DeValue) -> Option<Vec<OsString>> {
     }
 }
 
-/// Lets clap parse one flag alone, so that the error for an invalid value can name the line of the file. Other errors
-/// are ignored here: the flag may require a second one, and [`with_settings`] parses all flags together later.
+/// Parses one flag alone, so that the error for an invalid value can name the line of the file. Other errors are left
+/// to [`with_settings`], because the flag may require a second one.
 fn check_value(serve: &Command, argv: &[OsString]) -> Result<(), String> {
     let argv = std::iter::once(SERVE.into()).chain(argv.iter().cloned());
     match serve.clone().try_get_matches_from(argv) {
         Err(why) if matches!(why.kind(), ErrorKind::ValueValidation | ErrorKind::InvalidValue) => {
-            // Prefer the message of the value's own parser to clap's, which speaks of the flag.
+            // The message of clap speaks of the flag.
             if let Some(of_parser) = why.source() {
                 return Err(of_parser.to_string());
             }
@@ -209,8 +195,7 @@ fn check_value(serve: &Command, argv: &[OsString]) -> Result<(), String> {
     }
 }
 
-/// The file of settings that the package installs. It lists each key below the help of its flag. All keys but the
-/// [`PACKAGE_SETTINGS`] are commented out.
+/// The file of settings that the package installs.
 pub fn template() -> String {
     let mut text = "# The settings of this machine's node, which keelfs.service uses. Each one has the name of a flag of `keelfs serve`.\n\
                     # After a change: systemctl restart keelfs\n"
@@ -230,8 +215,8 @@ pub fn template() -> String {
     text
 }
 
-/// The value that the template shows for a flag: its default, or else the form of its value, such as `"DIR"`. A switch
-/// is shown as `true`, so that uncommenting its line turns it on. A list is always shown by its form.
+/// The value that the template shows for a flag. A switch is shown as `true`, so that uncommenting its line turns it
+/// on.
 fn example(arg: &Arg) -> String {
     let default = arg.get_default_values().first().map(|value| value.to_string_lossy().into_owned());
     let form = || arg.get_value_names().and_then(|names| Some(names.first()?.to_string())).unwrap_or_default();
@@ -248,7 +233,6 @@ fn example(arg: &Arg) -> String {
     }
 }
 
-/// Breaks a text into lines for the comments of the template.
 fn wrapped(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {

@@ -1,7 +1,6 @@
 //! Finds the cluster, and the node of this machine, that the arguments of a subcommand mean.
 //!
-//! The user can name a cluster: by the nodes in `--node`, the trial cluster in `--dir`, or the nodes in `KEELFS_NODES`.
-//! A trial cluster is one that `keelfs cluster` runs on this machine. Usually the user names none, and means one of
+//! The user can name a cluster by `--node`, `--dir` or `KEELFS_NODES`. Usually the user names none, and means one of
 //! these:
 //!
 //! * The trial cluster in `./cluster`.
@@ -9,9 +8,7 @@
 //! * The cluster of the mount that contains the working directory.
 //!
 //! If these are different clusters, the subcommand fails. Otherwise `keelfs backup` could save a forgotten trial
-//! cluster in root's home instead of the real one, and `keelfs rm /a` in the trial's mount could remove a real file.
-//!
-//! In names, `keys` means a certificate with its private key.
+//! cluster instead of the real one.
 
 use crate::cli::args::{LocalArgs, RemoteArgs};
 use crate::cli::config;
@@ -34,7 +31,6 @@ use uuid::Uuid;
 /// How long to look for `./cluster` in a mount. A mount that waits for its majority would not answer.
 const LOOK_TIME: Duration = Duration::from_secs(1);
 
-/// Finds the cluster, as the module's comment describes.
 pub fn cluster(args: &RemoteArgs) -> ExitResult<Remote> {
     match named(args)? {
         Some(remote) => Ok(remote),
@@ -42,23 +38,21 @@ pub fn cluster(args: &RemoteArgs) -> ExitResult<Remote> {
     }
 }
 
-/// Finds the cluster for a subcommand that acts for `local`, the node of this machine. If the arguments name nodes, the
-/// subcommand connects to them with the certificate of `local`, unless the user gives another one.
+/// Finds the cluster, and connects with the certificate of the node `local`, unless the user gives another one.
 pub fn cluster_with_own_keys(args: &RemoteArgs, local: &Local) -> ExitResult<Remote> {
     let with_keys = RemoteArgs { tls: local.keys(args.tls.as_deref()), ..args.clone() };
     match named(&with_keys)? {
         Some(remote) => Ok(remote),
-        // Do not pass `with_keys`: `nearest` would take its certificate for the user's `--tls`, and refuse that flag
-        // for a trial cluster. `nearest` gets the certificate from `local` instead.
+        // With `with_keys`, `nearest` would take the certificate for the user's `--tls`, and refuse that flag for a
+        // trial cluster.
         None => nearest(args, Some(local), None),
     }
 }
 
 /// Finds the cluster for a subcommand that has a local path which leads into `mount`.
 ///
-/// A cluster that the user names always comes first. Next comes the mount's cluster, but only if all paths of the
-/// subcommand are local. Otherwise the usual rule holds, so that a path in the tree means the same file as in other
-/// subcommands.
+/// The mount's cluster is preferred only if all paths are local, so that a path in the tree means the same file
+/// whatever the other arguments are.
 pub fn cluster_of_mount(args: &RemoteArgs, mount: &Mount, has_only_local_paths: bool) -> ExitResult<Remote> {
     match named(args)? {
         Some(remote) => Ok(remote),
@@ -67,7 +61,6 @@ pub fn cluster_of_mount(args: &RemoteArgs, mount: &Mount, has_only_local_paths: 
     }
 }
 
-/// The cluster that `--node`, `--dir` or `KEELFS_NODES` names.
 fn named(args: &RemoteArgs) -> ExitResult<Option<Remote>> {
     let nodes = match (&args.node, &args.dir) {
         (Some(nodes), _) => Some(nodes.clone()),
@@ -79,17 +72,15 @@ fn named(args: &RemoteArgs) -> ExitResult<Option<Remote>> {
     of_nodes(&nodes, any_cluster, args).map(Some)
 }
 
-/// The cluster of these nodes. If `cluster` is nil, any cluster that responds at their addresses is accepted.
+/// If `cluster` is nil, any cluster that responds at these addresses is accepted.
 fn of_nodes(nodes: &NodeList, cluster: Uuid, args: &RemoteArgs) -> ExitResult<Remote> {
     let keys_directory = args.tls.clone().or_else(|| keys_for(nodes));
     let keys = keelfs_client::load_keys(keys_directory.as_deref())?;
     Remote::to(look_up(nodes)?, cluster, keys, args.timeout)
 }
 
-/// The cluster to use if none is named.
-///
-/// * `local`: the node of this machine. `None`: use `node_of_package`.
-/// * `path_mount`: the mount of a path in the arguments. It counts if the working directory is in no mount.
+/// The cluster to use if none is named. `path_mount`, the mount of a path in the arguments, counts if the working
+/// directory is in no mount.
 fn nearest(args: &RemoteArgs, local: Option<&Local>, path_mount: Option<&Mount>) -> ExitResult<Remote> {
     let working_mount = Mount::of_working_directory();
     let has_trial = has_default_trial_cluster(working_mount.as_ref());
@@ -121,15 +112,13 @@ fn nearest(args: &RemoteArgs, local: Option<&Local>, path_mount: Option<&Mount>)
     Remote::of_machine(local, args.tls.as_deref(), args.timeout)
 }
 
-/// The id and the nodes of the machine's cluster. `None`: the machine has none, or only root could use it.
+/// `None`: the machine has no cluster, or only root could use it.
 fn usable_cluster(local: &Local, args: &RemoteArgs) -> ExitResult<Option<(Uuid, NodeList)>> {
     let keys = keelfs_client::keys_directory(local.keys(args.tls.as_deref()).as_deref())?;
     if keys.is_none() && local.needs_root() { Ok(None) } else { local.cluster() }
 }
 
-/// Fails if two of these are different clusters: the trial cluster, that of this machine, and that of the mount.
 fn check_one_cluster(trial: Option<&ClusterDir>, own: Option<&(Uuid, NodeList)>, mount: Option<&Mount>) -> ExitResult {
-    // Each cluster that could be meant, with the flag that names it.
     let mut choices = Vec::new();
     if let Some(trial) = trial {
         choices.push((trial.config.cluster, format!("`--dir {DEFAULT_DIR}` for the trial cluster")));
@@ -158,18 +147,16 @@ fn nodes_of(origin: &Origin) -> NodeList {
     NodeList(origin.nodes.iter().map(|node| (*node).into()).collect())
 }
 
-/// The cluster that a mount shows, with the certificate that the caller would use for that cluster anyway. `None`: the
-/// mount does not tell its cluster, or the certificate needs root.
+/// The cluster that a mount shows. `None`: the mount does not tell its cluster, or the certificate needs root.
 fn shown_by(mount: &Mount, args: &RemoteArgs) -> ExitResult<Option<Remote>> {
-    // A trial cluster has its own certificates, which are used unless the user names one in `--tls` or `KEELFS_TLS`.
+    // A trial cluster has its own certificates.
     let user_names_keys = keelfs_client::keys_directory(args.tls.as_deref())?.is_some();
     if !user_names_keys && let Some(trial) = trial_cluster_of(mount) {
         return trial.remote(args.timeout).map(Some);
     }
     let Some(origin) = &mount.origin else { return Ok(None) };
-    // Return `None` if this machine's certificate is needed, and only root can read it. The caller then tries
-    // `Remote::of_machine`, whose error advises sudo. A connection without the certificate would be refused with no
-    // hint at the cause.
+    // A connection without the certificate would be refused with no hint at the cause. The caller tries
+    // `Remote::of_machine` instead, whose error advises sudo.
     if !user_names_keys && node_of_package()?.needs_root() {
         return Ok(None);
     }
@@ -188,8 +175,7 @@ pub fn trial_cluster(dir: &Path) -> ExitResult<ClusterDir> {
     }
 }
 
-/// Whether `./cluster` contains a trial cluster. `working_mount` is the mount of the working directory, if it is in
-/// one. If that mount does not answer in time, the result is `false`.
+/// `false` also if `working_mount` does not answer in time.
 fn has_default_trial_cluster(working_mount: Option<&Mount>) -> bool {
     let exists = || ClusterDir::exists(DEFAULT_DIR.as_ref());
     if working_mount.is_some() { within(LOOK_TIME, exists) == Some(true) } else { exists() }
@@ -201,12 +187,10 @@ fn trial_cluster_of(mount: &Mount) -> Option<ClusterDir> {
     // Only a cluster that this user has created counts, because another user could have put anything there.
     let load_own = move || ClusterDir::load(&dir).ok().filter(ClusterDir::is_own);
     let Some(Some(trial)) = within(HINT_TIME, load_own) else {
-        // The directory has not answered in time, or contains no such cluster.
         return None;
     };
     let is_shown = match &mount.origin {
         Some(origin) => origin.cluster == trial.config.cluster.as_u128(),
-        // The mount does not tell its cluster, so look for its mount point in the settings of the trial cluster.
         None => trial.nodes().any(|node| node.mount.as_ref() == Some(&mount.entry.path)),
     };
     is_shown.then_some(trial)
@@ -214,11 +198,10 @@ fn trial_cluster_of(mount: &Mount) -> Option<ClusterDir> {
 
 /// The node of this machine that `--config` and `--data` mean.
 ///
-/// Without `--config`, this reads [`SETTINGS`], the file that the keelfs package installs. That file describes one
-/// node, so it is ignored if `--data` names another node.
+/// Without `--config`, this reads [`SETTINGS`]. That file describes one node, so it is ignored if `--data` names
+/// another node.
 pub fn node(args: &LocalArgs) -> ExitResult<Local> {
     let file_of_package = || Some(PathBuf::from(SETTINGS)).filter(|file| File::open(file).is_ok());
-    // Whether `--data`, without `--config`, names another directory than `package_data`.
     let names_other_node = |package_data: &Path| {
         args.config.is_none() && args.data.as_ref().is_some_and(|named| !is_same(named, package_data))
     };
@@ -241,7 +224,6 @@ pub fn node(args: &LocalArgs) -> ExitResult<Local> {
     Ok(Local { data, settings })
 }
 
-/// The node that the package's file of settings describes.
 pub fn node_of_package() -> ExitResult<Local> {
     node(&LocalArgs { data: None, config: None })
 }

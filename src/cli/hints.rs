@@ -1,8 +1,7 @@
 //! Suggests a path in the tree to a user who has given an absolute local path.
 //!
-//! An absolute path begins at the root of the tree. For example, if the tree is mounted at `/srv/shared`, then
-//! `keelfs read /srv/shared/note` fails, because the file's path in the tree is `/note`. The user must not conclude
-//! that the file is gone, so the error ends with "did you mean /note?".
+//! If the tree is mounted at `/srv/shared`, then `keelfs read /srv/shared/note` fails. The user must not conclude that
+//! the file is gone, so the error ends with "did you mean /note?".
 
 use crate::cli::args::copy_path::{CopyPath, Endpoint};
 use crate::cli::args::{GivenPath, RemoteArgs, TxnItem};
@@ -15,10 +14,8 @@ use keelfs_machine::process::runtime::block_on;
 use keelfs_machine::remote::Remote;
 use std::ffi::OsString;
 
-/// The hint for a subcommand that has failed, given its parsed command line. `None`: no absolute path in the arguments
-/// leads into a mount of the subcommand's cluster, if the path is read as a local one.
+/// `None`: no absolute path in the arguments leads into a mount of the subcommand's cluster.
 pub fn after_failure(matches: &ArgMatches) -> Option<String> {
-    // The paths are among the arguments of the innermost subcommand, as in `keelfs snapshot restore`.
     if let Some((_, inner)) = matches.subcommand() {
         return after_failure(inner);
     }
@@ -26,11 +23,10 @@ pub fn after_failure(matches: &ArgMatches) -> Option<String> {
     if paths.is_empty() {
         return None;
     }
-    // Each subcommand that takes paths in the tree also takes `RemoteArgs`, the flags that select a cluster.
+    // Each subcommand that takes paths in the tree also takes `RemoteArgs`.
     let mut args = RemoteArgs::from_arg_matches(matches).ok()?;
     args.timeout = args.timeout.min(HINT_TIME);
 
-    // Read each path as a local path, and keep those that lead into a mount.
     let mut in_mounts = Vec::new();
     for path in paths {
         match MountedPath::find(path.as_ref(), args.timeout) {
@@ -48,14 +44,10 @@ pub fn after_failure(matches: &ArgMatches) -> Option<String> {
         let remote = find::cluster(&args)?;
         Ok(did_you_mean(&remote, &in_mounts).await)
     });
-    // If the cluster cannot be found, there is no hint.
     hint.unwrap_or(None)
 }
 
-/// The text of the hint. `None`: there is nothing to suggest.
-///
-/// Each pair in `paths` is a path that the user gave, and where that path leads if it is read as a local one. A pair is
-/// skipped if this client cannot reach that place, or if the suggestion would only repeat the user's path.
+/// Each pair in `paths` is a path that the user gave, and where that path leads if it is read as a local one.
 async fn did_you_mean(remote: &Remote, paths: &[(TreePath, MountedPath)]) -> Option<String> {
     let mut words = Vec::new();
     for (path, mounted) in paths {
@@ -68,8 +60,7 @@ async fn did_you_mean(remote: &Remote, paths: &[(TreePath, MountedPath)]) -> Opt
     (!words.is_empty()).then(|| format!("did you mean {}?", words.join(" and ")))
 }
 
-/// The absolute paths among a subcommand's arguments that the subcommand takes as paths in the tree. They are found by
-/// the types of the parsed values, so that this function need not know the subcommands.
+/// The paths are found by the types of the parsed values, so that this function need not know the subcommands.
 fn absolute_paths(matches: &ArgMatches) -> Vec<TreePath> {
     let mut given: Vec<GivenPath> = values(matches).collect();
     // These pairs are the values of `lock --publish FILE=VALUE`.
@@ -83,7 +74,6 @@ fn absolute_paths(matches: &ArgMatches) -> Vec<TreePath> {
     given.into_iter().filter_map(|path| if let GivenPath::Tree(path) = path { Some(path) } else { None }).collect()
 }
 
-/// The values of all arguments that have this type.
 fn values<T: Clone + Send + Sync + 'static>(matches: &ArgMatches) -> impl Iterator<Item = T> {
     matches.ids().filter_map(|id| matches.try_get_many::<T>(id.as_str()).ok()?).flatten().cloned()
 }

@@ -3,10 +3,6 @@
 //! Each subcommand is one function that takes its parsed arguments and the [`Output`]. It succeeds, or fails with an
 //! [`ExitError`], which carries the exit code.
 //!
-//! For example, `keelfs rm note` is parsed into `RmArgs`, and passed to `names::rm`. That function lets `resolve` find
-//! the cluster and the file's path in the tree, lets `access` check that the mount would allow the removal, and calls
-//! the library. If it fails, [`main`] prints the error, and ends with the error's exit code.
-//!
 //! Each layer uses only itself and the layers above it.
 //!
 //! | layer | modules | contents |
@@ -53,7 +49,6 @@ use std::process::ExitCode;
 /// Parse the command line, run the subcommand, report an error, and return the exit code.
 pub fn main() -> ExitCode {
     let argv: Vec<_> = std::env::args_os().collect();
-    // mount(8) runs this program as its helper, with a command line in the syntax of mount(8).
     if let Some(args) = mount::helper::parse(&argv) {
         let log_in_background = false;
         trace::start("warn", None, log_in_background);
@@ -72,8 +67,7 @@ pub fn main() -> ExitCode {
     match run(line.subcommand, output) {
         Ok(()) => ExitCode::SUCCESS,
         Err(mut error) => {
-            // The exit code for a wrong setup is meant for the supervisor of a node, such as systemd. All other
-            // subcommands report a wrong setup as a plain failure.
+            // The exit code for a wrong setup is meant only for the supervisor of a node, such as systemd.
             if error.exit == Exit::Setup && !is_serve {
                 error.exit = Exit::Failed;
             }
@@ -82,7 +76,6 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Prints the error of a subcommand, with a hint about its paths if there is one, and returns the exit code.
 fn report_failure(mut error: ExitError, matches: &ArgMatches, output: Output) -> ExitCode {
     if matches!(error.exit, Exit::NotFound | Exit::Failed)
         && let Some(hint) = hints::after_failure(matches)
@@ -102,7 +95,6 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
         Subcommand::Setup(args) => block_on(setup::setup(args, output)),
         Subcommand::Invite(args) => block_on(invite::invite(args, output)),
         Subcommand::Init(args) => serve::init(args, output),
-        // With `--config`, the command line is parsed again, together with the settings in that file.
         Subcommand::Serve(args) => serve::serve(config::complete(args, std::env::args_os().collect())?),
         Subcommand::Join(args) => block_on(join::join(args, output)),
         Subcommand::Recover(args) => block_on(recover::recover(args, output)),
@@ -152,8 +144,7 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
     }
 }
 
-/// Where this subcommand writes its log; `None`: to standard error. Only `mount --log-to` names another destination,
-/// syslog or a file. If that cannot be opened, the mount warns, and logs to standard error instead.
+/// `None`: the log goes to standard error.
 fn log_writer(subcommand: &Subcommand) -> Option<LogWriter> {
     let Subcommand::Mount(args) = subcommand else { return None };
     let destination = args.log_to.as_deref()?;
@@ -166,7 +157,6 @@ fn log_writer(subcommand: &Subcommand) -> Option<LogWriter> {
     }
 }
 
-/// The default filter for the log messages of this subcommand. A node logs `info`, and most other subcommands `warn`.
 fn log_filter(subcommand: &Subcommand) -> &'static str {
     match subcommand {
         Subcommand::Serve(_) => LOG_FILTER,

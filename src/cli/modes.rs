@@ -1,8 +1,8 @@
 //! The owners and modes of copies, as with cp(1): a new file gets the mode of its source without the umask, and an
 //! existing one keeps what it has.
 //!
-//! A copy to this machine is first written to a hidden file beside its target ([`copy_beside`]), so that a failed copy
-//! leaves the target as it was. [`install`] then puts the complete copy in the target's place.
+//! A copy to this machine is first written to a hidden file beside its target, so that a failed copy leaves the target
+//! as it was.
 
 use keelfs_base::limits::{XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
 use keelfs_client::NewMode;
@@ -14,13 +14,13 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
-/// The mode for the copy of a local file. Standard input (`-`), and whatever is no regular file, count as 0666.
+/// The mode for the copy of a local file.
 pub fn of_source(source: &Path) -> NewMode {
     let file = source.metadata().ok().filter(|file| file.is_file() && source != "-");
     file.map_or(NewMode::DEFAULT, |file| NewMode::of_copy(file.mode()))
 }
 
-/// The local file that a copy to this path replaces or creates, as an absolute path. Symbolic links are followed.
+/// The local file that a copy to this path replaces or creates. Symbolic links are followed.
 pub fn target(path: &Path) -> Result<PathBuf> {
     match path.canonicalize() {
         Err(_) if path.is_symlink() => Err(Error::other("it is a symbolic link that leads to no file")),
@@ -28,18 +28,15 @@ pub fn target(path: &Path) -> Result<PathBuf> {
     }
 }
 
-/// Creates the hidden file that receives the new content of `target`.
-///
-/// If the target does not exist, the file is created with the mode of the source, from which the kernel removes the
-/// umask, as it would for cp(1). Otherwise the file is private until [`install`] gives it the target's mode.
+/// Creates the hidden file that receives the new content of `target`. If the target exists, the file is private until
+/// [`install`] gives it the target's mode.
 pub fn copy_beside(target: &Path, source_mode: u32) -> Result<NamedTempFile> {
     let mode = match target.symlink_metadata() {
         Ok(old) if old.is_file() => {
             // cp(1) refuses a target that the caller may not write, but a rename would replace it. So check here.
             //
-            // There is one exception. The copy of a read-only source is read-only too, so the check would forbid
-            // repeating that copy. A file of the caller may therefore be replaced whatever its mode, provided that it
-            // has a single name. With several names, `install` writes into the file, which does need the permission.
+            // The caller's own file is an exception, or the copy of a read-only source could not be repeated. But if
+            // that file has several names, `install` writes into it, which does need the permission.
             let is_own_with_one_name = old.uid() == geteuid().as_raw() && old.nlink() == 1;
             if !is_own_with_one_name {
                 access(target, Access::WRITE_OK)?;
@@ -47,28 +44,25 @@ pub fn copy_beside(target: &Path, source_mode: u32) -> Result<NamedTempFile> {
             0o600
         }
         Ok(old) if !old.is_symlink() => return Err(Error::other("it exists and is not a regular file")),
-        // The target does not exist, or is a symbolic link that the caller has chosen not to follow. The copy will
-        // replace such a link.
+        // The target is missing, or is a symbolic link that the copy will replace.
         _ => source_mode & 0o777,
     };
     let create = |path: &Path| File::options().read(true).write(true).create_new(true).mode(mode).open(path);
     hidden_beside(target, create)
 }
 
-/// Lets `create` make a file or a link under a hidden name in the directory of `target`. The name is removed when the
-/// result is dropped, unless `persist` has renamed it.
+/// Lets `create` make a file or a link under a hidden name in the directory of `target`.
 pub fn hidden_beside<T>(target: &Path, create: impl FnMut(&Path) -> Result<T>) -> Result<NamedTempFile<T>> {
     let directory = target.with_file_name(".");
     tempfile::Builder::new().prefix(".keelfs-cp-").rand_bytes(32).make_in(directory, create)
 }
 
-/// Gives `target` the content of `copy`, if possible by an atomic rename.
-///
-/// A rename puts another inode at the path. The content is written into the old inode instead in these cases:
+/// Gives `target` the content of `copy`, if possible by an atomic rename. The content is written into the old inode
+/// instead in these cases:
 ///
 /// * The target has other names, which would keep the old content.
-/// * The target is in a mount of keelfs and has an expiry, which would end with the old inode.
-/// * Standard output is open on the target, as for the path `/dev/stdout`, and would stay with the old inode.
+/// * The target has an expiry, which would end with the old inode.
+/// * Standard output is open on the target, as for `/dev/stdout`, and would stay with the old inode.
 /// * The copy cannot get the owner or an attribute of the target.
 pub fn install(copy: NamedTempFile, target: &Path) -> Result<()> {
     let Some(old) = target.symlink_metadata().ok().filter(Metadata::is_file) else {
@@ -95,16 +89,14 @@ pub fn install(copy: NamedTempFile, target: &Path) -> Result<()> {
     in_place.sync_all()
 }
 
-/// Whether `target`, whose metadata is `old`, has other names or an expiry.
 pub fn must_keep_inode(target: &Path, old: &Metadata) -> bool {
     old.nlink() != 1 || lgetxattr(target, "keelfs.ttl", &mut [0; 32]).is_ok()
 }
 
-/// Gives `copy` the owner, the extended attributes and the mode of `target`, whose metadata is `old`.
 fn adopt_attributes(copy: &File, target: &Path, old: &Metadata) -> Result<()> {
     fchown(copy, Some(old.uid()), Some(old.gid()))?;
 
-    // Remove an ACL that the copy has inherited from its directory. If there is none, the call may fail harmlessly.
+    // The copy may have inherited an ACL from its directory.
     let _ = fremovexattr(copy, "system.posix_acl_access");
     let mut list = vec![0; XATTR_LIST_BYTES_MAX];
     let mut value = vec![0; XATTR_VALUE_BYTES_MAX];
@@ -116,8 +108,7 @@ fn adopt_attributes(copy: &File, target: &Path, old: &Metadata) -> Result<()> {
         fsetxattr(copy, name, &value[..value_bytes], XattrFlags::empty())?;
     }
 
-    // The kernel takes the set-user-ID bit from a file when a user other than root writes to it. Likewise, only a copy
-    // by root keeps the bits beyond the permissions: set-user-ID, set-group-ID and sticky.
+    // The kernel takes the set-user-ID bit from a file when a user other than root writes to it.
     let kept_bits = if geteuid().is_root() { 0o7777 } else { 0o777 };
     copy.set_permissions(Permissions::from_mode(old.mode() & kept_bits))
 }

@@ -15,26 +15,22 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// The priority with which systemd's journal records an error message; see `sd-daemon(3)`.
 const ERROR_PRIORITY: u8 = 3;
 /// The width of a column that a table leaves out.
 const LEFT_OUT: usize = 0;
 
-/// The form in which a subcommand prints its result: text, or JSON with `--json`.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
     pub json: bool,
 }
 
 impl Output {
-    /// Print one result: `value` as JSON, or else `text`.
     pub fn show(self, value: &impl Serialize, text: impl FnOnce() -> String) -> ExitResult {
         let line = if self.json {
             serde_json::to_string_pretty(value).context(|| "cannot write the result as JSON".into())?
         } else {
             text()
         };
-        // `raw` returns whether the output still has a reader. That does not matter here.
         raw(line.as_bytes())?;
         raw(b"\n").map(drop)
     }
@@ -44,7 +40,6 @@ impl Output {
         if self.json { Ok(()) } else { raw(format!("{line}\n").as_bytes()).map(drop) }
     }
 
-    /// Print an error on standard error.
     pub fn error(self, error: &ExitError) {
         if self.json {
             let text = serde_json::json!({ "error": error.message, "exit": error.exit as u8 }).to_string();
@@ -78,7 +73,6 @@ pub fn columns<const N: usize>(heads: [&str; N], cells: Vec<[String; N]>) -> Str
     lines.join("\n")
 }
 
-/// Format one row of a table, given the width of each column.
 fn table_line(row: &[String], widths: &[usize]) -> String {
     let cells = row.iter().zip(widths).filter(|(_, width)| **width != LEFT_OUT);
     // The cells are padded by hand, because `format!` panics on a width above 65,535.
@@ -87,8 +81,7 @@ fn table_line(row: &[String], widths: &[usize]) -> String {
     padded.join("  ").trim_end().to_string()
 }
 
-/// Ask the user a question, and return whether the answer is yes. `None`: standard input is not a terminal, so nobody
-/// was asked.
+/// Whether the user answers yes. `None`: standard input is not a terminal, so nobody was asked.
 pub fn confirm(question: &str) -> ExitResult<Option<bool>> {
     if !stdin().is_terminal() {
         return Ok(None);
@@ -99,13 +92,11 @@ pub fn confirm(question: &str) -> ExitResult<Option<bool>> {
     Ok(Some(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")))
 }
 
-/// Prepare text that users chose (a name, a path, a label) for standard output. Control characters are escaped only for
-/// a terminal: a program that reads the output gets them unchanged.
+/// Escapes control characters in text that users chose, but only for a terminal.
 pub fn for_stdout(text: &[u8]) -> String {
     if stdout().is_terminal() { printable(text) } else { unicode(text) }
 }
 
-/// Add a path to a JSON object: as `path`, or in hexadecimal as `path_hex` if it is not UTF-8, which JSON requires.
 pub fn with_path(path: &TreePath, object: Value) -> Value {
     with_bytes("path", path.as_bytes(), object)
 }
@@ -119,7 +110,6 @@ pub fn with_bytes(key: &str, bytes: &[u8], mut object: Value) -> Value {
     object
 }
 
-/// Bytes in hexadecimal, two digits each.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -131,7 +121,6 @@ pub fn duration(time: Duration) -> String {
     let days = time.as_secs() / DAY_SECONDS;
     let rest = time - Duration::from_secs(days * DAY_SECONDS);
     match days {
-        // For less than two days, humantime's own form is right, including the singular in `1day`.
         0 | 1 => humantime::format_duration(time).to_string(),
         _ if rest.is_zero() => format!("{days}days"),
         _ => format!("{days}days {}", humantime::format_duration(rest)),

@@ -1,12 +1,8 @@
-//! What slashes, dots and symbolic links in a path of the tree mean, for all subcommands.
+//! What slashes, dots and symbolic links in a path of the tree mean, for all subcommands. `mv` and `rm` of coreutils
+//! are the model.
 //!
-//! `mv` and `rm` of coreutils are the model. For example, `keelfs mv /note /archive/` fails if `/archive` is no
-//! directory, because the slash says that the user expects one. A [`TreePath`] remembers such details of its spelling.
-//!
-//! If `/current` is a symbolic link to `/note`, then moving or copying that link to `/note` would replace the file by
-//! a link to itself. [`check_not_own_target`] refuses that. A link with an absolute target, such as `/srv/shared/note`,
-//! *leaves the tree*: only a machine can follow it, and it may lead back into the tree through a mount. So the checks
-//! also follow such links on this machine.
+//! A link with an absolute target, such as `/srv/shared/note`, *leaves the tree*: only a machine can follow it, and it
+//! may lead back into the tree through a mount. So the checks also follow such links on this machine.
 
 use keelfs_client::{Client, Error, ErrorKind, TreePath};
 use keelfs_fs::Ino;
@@ -16,7 +12,6 @@ use keelfs_proxy::Failure;
 use rustix::fs::{FileType, Statx};
 use std::fmt::Display;
 
-/// The client to read from: that of the snapshot which `--snapshot` names, or else `live`.
 pub async fn tree(live: &Client, snapshot: Option<String>) -> ExitResult<Client> {
     Ok(match snapshot {
         Some(name) => live.snapshot(&name).await?.client,
@@ -39,12 +34,9 @@ pub async fn check_file(tree: &Client, path: &TreePath) -> ExitResult {
 /// Check a path that is removed or moved: it must end with the file's own name, and with a slash only if the file is a
 /// directory.
 pub async fn check_source(tree: &Client, path: &TreePath) -> ExitResult {
-    // For `/app/.`, the user is asked to write `/app`. The root has no name, so this check and the next skip the root.
     if path.spelling().ends_with_dot && !path.is_root() {
         return Err(ExitError::failed(format!("cannot remove or move {path}/.: name the directory without the dot")));
     }
-    // An *alias* is a local path that ends with a mount point, or with a link and a slash. If `current` is a link to
-    // `v2`, then `/srv/shared/current/` becomes `/v2` in the tree, a directory that the user has not named.
     if path.spelling().is_indirect && !path.is_root() {
         return Err(ExitError::failed(format!("cannot remove or move {path} by the name of a mount point or a link")));
     }
@@ -54,10 +46,9 @@ pub async fn check_source(tree: &Client, path: &TreePath) -> ExitResult {
     Ok(())
 }
 
-/// Check the target `to` of a move of `from`.
 pub async fn check_target(tree: &Client, from: &TreePath, to: &TreePath) -> ExitResult {
-    // A file cannot move to `name/`. If the slash were ignored, a script that moves many files to `archive/` would
-    // rename each of them to `archive`, and so replace the file before it.
+    // If the slash were ignored, a script that moves many files to `archive/` would rename each of them to `archive`,
+    // and so replace the file before it.
     if to.spelling().is_directory {
         let source = tree.metadata(from).await.map_err(|error| error.during("move", from))?;
         if !source.is_dir() {
@@ -77,13 +68,11 @@ pub async fn check_target(tree: &Client, from: &TreePath, to: &TreePath) -> Exit
 pub async fn check_not_own_target(tree: &Client, link: &TreePath, to: &TreePath) -> ExitResult {
     let is_same = match tree.real_path(link).await {
         Ok(real) => {
-            // `real` is `link` itself if `link` is no symbolic link.
             let is_link_to_target = link != to && real == *to;
-            // If there is no file at `to`, nothing can be destroyed.
             is_link_to_target && inode(tree, to).await?.is_some()
         }
         Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.during("find", link).into()),
-        // `real_path` fails for a link that leaves the tree. Such a link may still lead to `to` through a mount.
+        // A link that leaves the tree may still lead to `to` through a mount.
         Err(_) => match target_inode(tree, link).await? {
             None => false,
             Some(target) => inode(tree, to).await? == Some(target),
@@ -92,13 +81,11 @@ pub async fn check_not_own_target(tree: &Client, link: &TreePath, to: &TreePath)
     if is_same { Err(own_target(link, to)) } else { Ok(()) }
 }
 
-/// The error for a link that would replace its own target.
 pub fn own_target(link: impl Display, to: impl Display) -> ExitError {
     ExitError::failed(format!("{link} and {to} are the same file: the first is a link to the second"))
 }
 
-/// The inode of the tree to which a link leads, within the tree or through a mount of this machine. `None`: the link
-/// leads to no file of this tree.
+/// The inode to which a link leads, within the tree or through a mount. `None`: it leads to no file of this tree.
 pub async fn target_inode(tree: &Client, link: &TreePath) -> ExitResult<Option<Ino>> {
     match tree.real_path(link).await {
         Ok(real) => inode(tree, &real).await,
@@ -107,16 +94,13 @@ pub async fn target_inode(tree: &Client, link: &TreePath) -> ExitResult<Option<I
     }
 }
 
-/// The inode number that a local file has in the tree. `None`: the file is on no mount of this tree.
-///
-/// This machine may have mounts of several clusters. Each mount names its cluster in its *origin*, an extended
-/// attribute. The file counts as part of this tree unless its mount is known to be of another cluster.
+/// The inode number that a local file has in the tree. `None`: the file is on no mount of keelfs, or its mount is known
+/// to be of another cluster.
 pub fn mounted_inode(tree: &Client, file: Statx) -> Option<Ino> {
     let mount = our_mounts().find(|mount| u64::from(mount.id) == file.stx_mnt_id)?;
     // The id is nil if this client does not know its cluster.
     let own_cluster = tree.proxy.nodes().cluster();
-    // The origin is read by path. If a later mount covers `mount` at that path, the origin is that of the later mount.
-    // It then names another device, and is ignored.
+    // If a later mount covers `mount`, the origin at this path is that of the later mount, and names another device.
     let origin = origin_at(mount.path).filter(|origin| origin.device == Some(mount.device));
     let is_foreign = !own_cluster.is_nil() && origin.is_some_and(|origin| origin.cluster != own_cluster.as_u128());
     (!is_foreign).then_some(Ino(file.stx_ino))
@@ -138,10 +122,9 @@ pub fn is_directory(local: &Statx) -> bool {
 /// The file of this machine to which `link` leads, if the link leaves the tree.
 pub async fn outside_target(tree: &Client, link: &TreePath) -> Option<Statx> {
     let local = match tree.way_out(link).await {
-        // The link has an absolute target, which is a local path already.
         Some(target) => target,
-        // A relative target can leave the tree too, if its `..` leads above the root. Where it leads depends on the
-        // mount point, so let the kernel follow the link from the link's own path in a mount.
+        // A relative target leaves the tree if its `..` leads above the root. Where it leads depends on the mount
+        // point, so let the kernel follow the link.
         None => local_path(link)?,
     };
     local_target(&local)
@@ -156,8 +139,7 @@ pub async fn followed(tree: &Client, action: &str, path: &TreePath) -> ExitResul
     Ok(real)
 }
 
-/// Like [`followed`], but only for the links in the directories above the path's last name. A link that is the last
-/// name is followed only if a slash comes after it.
+/// Like [`followed`], but a link that is the last name is followed only if a slash comes after it.
 pub async fn followed_above(tree: &Client, action: &str, path: &TreePath) -> ExitResult<TreePath> {
     if path.spelling().is_directory {
         return followed(tree, action, path).await;
@@ -165,8 +147,8 @@ pub async fn followed_above(tree: &Client, action: &str, path: &TreePath) -> Exi
     Ok(tree.real_directory(path).await.map_err(|error| error.during(action, path))?)
 }
 
-/// The inode at a path. `None`: the path leads to no file. A cluster that does not answer gives an error instead of
-/// `None`, so that no check passes only because of an outage.
+/// `None`: the path leads to no file. A cluster that does not answer gives an error instead, so that no check passes
+/// only because of an outage.
 pub async fn inode(tree: &Client, path: &TreePath) -> ExitResult<Option<Ino>> {
     match tree.resolve(path).await {
         Ok(found) => Ok(Some(found.ino)),

@@ -1,9 +1,8 @@
 //! Turns the paths in the arguments of a subcommand into one cluster, and paths of its tree.
 //!
-//! A user can name a file in two ways ([`GivenPath`]). An absolute path is a *path in the tree*: it begins at the root
-//! of the replicated file system, and needs no mount. A relative path is a *local path*, which must lead into a mount
-//! on this machine. For example, if the tree is mounted at `/srv/shared`, then `keelfs stat note` in `/srv/shared/app`
-//! means `/app/note` in that mount's cluster. Throughout this file, `typed` is a local path as the user has typed it.
+//! An absolute path is a path in the tree, and needs no mount. A relative path is a local path, which must lead into a
+//! mount on this machine. For example, if the tree is mounted at `/srv/shared`, then `keelfs stat note` in
+//! `/srv/shared/app` means `/app/note` in that mount's cluster.
 //!
 //! A subcommand must never act on another file than the user means. So it fails if the mount shows another cluster, or
 //! if the mount's directory is no longer at that path in the tree.
@@ -23,20 +22,18 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// The advice for a local path that cannot be used.
 const USE_TREE_PATH: &str = "give its path in the tree, which begins with a slash and does not contain the mount point";
 /// The advice for a local path below `DIR/.snapshots`. It suggests no path in the tree, because `DIR` may have been
 /// renamed since the snapshot was taken.
 const IN_SNAPSHOT: &str =
     "it is in a snapshot; read or copy it with cat(1), ls(1) or cp(1), or see `keelfs snapshot --help`";
 
-/// Resolves the only path of a subcommand.
 pub async fn path(args: &RemoteArgs, given: &GivenPath) -> ExitResult<(Remote, TreePath)> {
     let (remote, mut paths) = all(args, [given]).await?;
     Ok((remote, paths.remove(0)))
 }
 
-/// Resolves all paths of a subcommand. Returns their cluster, and a path in the tree for each given path, in order.
+/// Returns the cluster, and a path in the tree for each given path, in order.
 pub async fn all(
     args: &RemoteArgs,
     given: impl IntoIterator<Item = &GivenPath>,
@@ -47,9 +44,6 @@ pub async fn all(
         with_mounts.push((path, mounted(path, args.timeout)?));
     }
 
-    // A cluster that the user names, as with `--node`, always wins. Otherwise, if all paths are local, the cluster is
-    // the one that the first mount shows. If some path is in the tree, `find` searches for the cluster as it does
-    // without local paths, so that a path such as `/app/note` means the same file whatever the other arguments are.
     let are_all_local = with_mounts.iter().all(|(path, _)| matches!(path, GivenPath::Local(_)));
     let first_mounted = with_mounts.iter().find_map(|(_, found)| found.as_ref());
     let remote = match first_mounted {
@@ -71,8 +65,8 @@ pub async fn all(
     Ok((remote, paths))
 }
 
-/// Fails if a path in the tree names another file than the same text does on this machine, and both files are in the
-/// tree. With the mount point `/data`, `keelfs rm /data/x` could mean the tree's `/x` or its `/data/x`.
+/// Fails if a path could mean two files of the tree. With the mount point `/data`, `keelfs rm /data/x` could mean the
+/// tree's `/x` or its `/data/x`.
 async fn check_one_meaning(remote: &Remote, path: &TreePath) -> ExitResult {
     let local: &Path = path.as_ref();
     // The table of mounts is asked first, because a look at the path itself may have to wait for a mount.
@@ -96,7 +90,6 @@ fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>>
     let GivenPath::Local(typed) = path else { return Ok(None) };
     match MountedPath::find(typed, limit) {
         Ok(None) => Err(not_mounted(typed)),
-        // Without its origin, it is unknown which cluster and directory the mount shows.
         Ok(Some(found)) if found.mount.origin.is_none() => Err(unknown_origin(typed)),
         Ok(found) => Ok(found),
         Err(why) => match why.kind() {
@@ -111,11 +104,8 @@ fn mounted(path: &GivenPath, limit: Duration) -> ExitResult<Option<MountedPath>>
     }
 }
 
-/// Turns `found`, a local path in a mount, into this client's path in the tree.
-///
-/// The mount's *origin* names its cluster, and the directory of the tree that it shows. A mount of an earlier release
-/// tells no origin. The result begins at the top of the *scope*: the directory to which a scoped certificate restricts
-/// this client, or else `/`.
+/// Turns `found`, a local path in a mount, into this client's path in the tree, which begins at the top of the
+/// certificate's scope.
 pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> ExitResult<TreePath> {
     let (Some(origin), Some(whole)) = (&found.mount.origin, found.whole()) else { return Err(unknown_origin(typed)) };
     if remote.cluster().await?.as_u128() != origin.cluster {
@@ -128,8 +118,7 @@ pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> Exit
         error(Exit::Failed, typed, &format!("the certificate of this command is scoped to {scope}; see --tls"))
     })?;
 
-    // The kernel may not know that another machine has moved the file's directory. So check that the tree has the same
-    // inode at the directory's path.
+    // The kernel may not know that another machine has moved the file's directory.
     if let Some(directory) = found.directory().and_then(|directory| in_scope(&directory, &scope)) {
         let ino_in_tree = paths::inode(&remote.tree().await?, &directory).await?;
         if !ino_in_tree.is_some_and(|ino| may_be_same_directory(ino, Ino(found.directory_ino))) {
@@ -142,19 +131,16 @@ pub async fn in_tree(remote: &Remote, typed: &Path, found: &MountedPath) -> Exit
             return Err(error(Exit::NotFound, typed, &why));
         }
     }
-    // The checks in `paths` need to know how the user has spelled the path: whether it ends with a slash or a dot, and
-    // whether it is an alias, whose last name is not the file's name in the tree, as with a mount point.
     Ok(path.spelled_as(typed.as_os_str().as_bytes(), found.is_indirect()))
 }
 
-/// Turns a path from the root of the whole tree into a path from the top of `scope`. `None`: it is outside the scope.
 fn in_scope(whole: &TreePath, scope: &TreePath) -> Option<TreePath> {
     let from_scope = whole.as_ref().strip_prefix(scope).ok()?;
     Some(TreePath::root().join(from_scope.as_os_str().as_bytes()))
 }
 
-/// Whether two inode numbers, one seen by this client and one by a mount, may be of the same directory. Each of the two
-/// may see only a part of the tree, and sees the top of that part as [`Ino::ROOT`]. So that number matches any other.
+/// This client and the mount may each see only a part of the tree, whose top is [`Ino::ROOT`] for them. So that number
+/// matches any other.
 fn may_be_same_directory(in_tree: Ino, in_mount: Ino) -> bool {
     in_tree == in_mount || in_tree == Ino::ROOT || in_mount == Ino::ROOT
 }
@@ -162,17 +148,15 @@ fn may_be_same_directory(in_tree: Ino, in_mount: Ino) -> bool {
 /// Fails if `given` is the local path of a symbolic link that leaves its mount. Such a link leads to one file on this
 /// machine, and to another file in the tree.
 ///
-/// Subcommands that follow a link at the end of a path call this. `path` is what `given` was resolved to.
+/// Subcommands that follow a link at the end of a path call this.
 pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult {
     let GivenPath::Local(typed) = given else { return Ok(()) };
-    // The check compares the link's mount with the link's target in the tree. If either is unknown, the check passes.
     let Some(MountedPath { mount, .. }) = MountedPath::if_known(typed) else { return Ok(()) };
     let Ok(target) = remote.tree().await?.real_path(path).await else { return Ok(()) };
-    // `target` begins at the top of the scope. `mount.top()`, the directory that the mount shows, begins at the root of
-    // the whole tree.
+    // `target` begins at the top of the scope, but `mount.top()` at the root of the whole tree.
     let whole_target = TreePath::new(&[&remote.client().scope()[..], target.as_bytes()].concat())?;
-    // A link can leave its mount in two ways. Its `..` may lead above the directory that the mount shows. Or the
-    // kernel, which follows the link on this machine, may arrive in another mount, as with an absolute target.
+    // A link leaves its mount by a `..` above the mount's top, or by arriving in another mount, as with an absolute
+    // target.
     let is_above_mount = mount.top().is_some_and(|top| !whole_target.as_ref().starts_with(top));
     let is_in_other_mount = local_target(typed).is_some_and(|file| file.stx_mnt_id != u64::from(mount.entry.id));
     if is_above_mount || is_in_other_mount {
@@ -181,9 +165,8 @@ pub async fn check_link(remote: &Remote, given: &GivenPath, path: &TreePath) -> 
     Ok(())
 }
 
-/// The path whose locks, quotas or expiries a subcommand lists: normally `path` itself. A symbolic link has no locks,
-/// quotas or entries, and the answer "none" would mislead. So for a link, this is the link's target, if the tree has
-/// that file.
+/// The path whose locks, quotas or expiries a subcommand lists. For a symbolic link this is the link's target, because
+/// the answer "none" would mislead.
 pub async fn examined(remote: &Remote, given: &GivenPath, path: &TreePath) -> ExitResult<TreePath> {
     Box::pin(check_link(remote, given, path)).await?;
     let tree = remote.tree().await?;
@@ -194,8 +177,7 @@ pub async fn examined(remote: &Remote, given: &GivenPath, path: &TreePath) -> Ex
     Ok(real)
 }
 
-/// For a subcommand that accepts missing directories: fails if an absolute path begins with a mount point, unless the
-/// tree has the mount point's path too. `action` is the verb for the error.
+/// Fails if an absolute path begins with a mount point, unless the tree has the mount point's path too.
 ///
 /// The user means `/srv/shared/a` as a local path. But `mkdir --parents` would create `/srv/shared` in the tree, and
 /// `watch` would wait for it.
@@ -208,12 +190,10 @@ pub async fn check_without_mount_point(tree: &Client, given: &GivenPath, action:
     }
 }
 
-/// For a move or a restore: fails if the user has named the source by a local path, and the target by an absolute path
-/// that is a directory of this machine, but not of the tree.
+/// Fails if the source is a local path, and the target is an absolute path that is a directory only on this machine.
 ///
 /// In `keelfs mv a.log /tmp`, the user may mean the local `/tmp`. The tree would get a file `/tmp`, and the next such
-/// command would replace that file. `from` is what `given_from` was resolved to. `way_out` is the advice for taking the
-/// file out of the cluster.
+/// command would replace that file. `way_out` is the advice for taking the file out of the cluster.
 pub async fn check_target(
     remote: &Remote,
     given_from: &GivenPath,
@@ -231,8 +211,7 @@ pub async fn check_target(
         return Ok(());
     }
 
-    // A user who does mean the tree is advised to create `/tmp` there, and to name `/tmp/a.log` as the target. Giving
-    // the source as an absolute path would pass this check too, but the file would then still be renamed to `/tmp`.
+    // Do not advise an absolute source: it would pass this check, but the file would still be renamed to `/tmp`.
     let inside = from.split().map_or(to.clone(), |(_, name)| to.join(name));
     let why = format!(
         "it is a directory of this machine, but not of the tree; to leave the cluster, {way_out}; to stay in the \
@@ -243,8 +222,8 @@ pub async fn check_target(
     Err(error(Exit::NotFound, to.as_ref(), &why))
 }
 
-/// The error for a local path that is in no mount. The path may still be a symbolic link whose target is in a mount,
-/// because the search for a path's mount does not follow a link at the path's end. The advice then says so.
+/// The path may still be a symbolic link into a mount, because the search for a mount does not follow a link at the
+/// path's end.
 fn not_mounted(typed: &Path) -> ExitError {
     let is_in_mount = |target: &Statx| our_mounts().any(|mount| u64::from(mount.id) == target.stx_mnt_id);
     let advice = match local_target(typed).filter(is_in_mount) {

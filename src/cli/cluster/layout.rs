@@ -1,8 +1,6 @@
 //! The addresses and mounts of a cluster's nodes, from the arguments of `keelfs cluster start`.
 //!
-//! Node N listens on the base port plus N. Two more base ports work in the same way: one for metrics, and one for the
-//! cs733 protocol, a text protocol for files. By default, node 1 has port 7701, serves the cs733 protocol on 8701, and
-//! is mounted at `./mnt`.
+//! Node N listens on the base port plus N. The base ports for metrics and for the cs733 protocol work in the same way.
 
 use crate::cli::args::StartArgs;
 use crate::cli::args::values::MountAt;
@@ -18,14 +16,12 @@ use std::path::PathBuf;
 
 const DEFAULT_NODES: u64 = 5;
 const DEFAULT_BASE_PORT: u16 = 7700;
-/// The default distance between the base port of the nodes and that for the cs733 protocol. The ports for cs733 lie
-/// above those of the nodes, or below them if they could otherwise exceed the highest port.
+/// The default distance between the base port of the nodes and that for the cs733 protocol.
 const CS733_DISTANCE: u16 = 1000;
 /// The highest base port that leaves room for seven nodes, the most that `keelfs cluster start` runs.
 const BASE_PORT_MAX: u16 = u16::MAX - 7;
 const DEFAULT_MOUNT: &str = "./mnt";
 
-/// The nodes of a new cluster.
 pub fn layout(args: &StartArgs) -> ExitResult<Vec<NodeConfig>> {
     let count = args.nodes.unwrap_or(DEFAULT_NODES);
     if count.is_multiple_of(2) {
@@ -57,20 +53,15 @@ pub fn layout(args: &StartArgs) -> ExitResult<Vec<NodeConfig>> {
     }
 }
 
-/// The default base port for the cs733 protocol.
 fn default_cs733_base(base: u16) -> u16 {
     if base <= BASE_PORT_MAX - CS733_DISTANCE { base + CS733_DISTANCE } else { base - CS733_DISTANCE }
 }
 
-/// The default address for the cs733 protocol of an existing node, of which only the number and the address are known.
-/// The node's port is the base port plus its number, so a subtraction gives the base port back.
 pub fn default_cs733_address(node: NodeId, address: SocketAddr) -> SocketAddr {
     let base = address.port().saturating_sub(node as u16);
     SocketAddr::new(address.ip(), default_cs733_base(base).saturating_add(node as u16))
 }
 
-/// The mount points by node, as `--mount` names them. Without `--mount` and `--no-mount`, the first node gets the
-/// default mount point.
 pub fn mounts_or_default(ids: &[NodeId], args: &StartArgs) -> ExitResult<BTreeMap<NodeId, PathBuf>> {
     if args.mount.is_empty() && !args.no_mount {
         let default = ids.first().map(|node| MountAt { node: *node, path: DEFAULT_MOUNT.into() });
@@ -80,16 +71,14 @@ pub fn mounts_or_default(ids: &[NodeId], args: &StartArgs) -> ExitResult<BTreeMa
     }
 }
 
-/// The mount points by node, as absolute paths. Creates their parent directories. Fails on unknown nodes and
-/// duplicates.
+/// The mount points by node, as absolute paths. Creates their parent directories.
 pub fn checked_mounts(ids: &[NodeId], wanted: &[MountAt]) -> ExitResult<BTreeMap<NodeId, PathBuf>> {
     let mut mounts = BTreeMap::new();
     for MountAt { node, path } in wanted {
         if !ids.contains(node) {
             return Err(ExitError::usage(format!("--mount {node}={}: there is no node {node}", path.display())));
         }
-        // `points::absolute` resolves the links in the parent, which must therefore exist. A bare name has an empty
-        // parent, which is the working directory.
+        // `points::absolute` resolves the links in the parent, which must therefore exist.
         if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             fs::create_dir_all(parent).context(|| format!("cannot create {}", parent.display()))?;
         }

@@ -1,11 +1,9 @@
 //! `keelfs cluster`: a whole cluster on this machine, for first steps, for tests, and to try out failures.
 //!
 //! Such a *trial cluster* lives in one directory, `./cluster` by default, which has `cluster.toml` and the data of each
-//! node. Its nodes and mounts are ordinary processes that run in the background. For example, `keelfs cluster kill
-//! leader` asks the nodes which of them leads, finds that node's process, and sends it SIGKILL.
+//! node. Its nodes and mounts are ordinary processes that run in the background.
 //!
-//! Subcommands that start or stop nodes hold the directory's lock, so that two of them do not interfere. `kill` only
-//! sends a signal, and takes no lock.
+//! Subcommands that start or stop nodes hold the directory's lock. `kill` only sends a signal, and takes no lock.
 
 mod layout;
 mod recover;
@@ -42,14 +40,12 @@ pub fn run(subcommand: ClusterCommand, output: Output) -> ExitResult {
     }
 }
 
-/// `keelfs cluster kill`
 fn kill(args: KillArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.at.dir)?;
     let leader = leader_if_selected(&cluster, &args.which)?;
     let SignalName(signal) = args.signal;
     let mut killed = Vec::new();
     for node in cluster.chosen(&args.which, leader)? {
-        // `server` finds the node's process, `keelfs serve`.
         let Some(process) = server(&cluster, node) else {
             output.print_text(&format!("node {} is not running", node.id))?;
             continue;
@@ -63,11 +59,9 @@ fn kill(args: KillArgs, output: Output) -> ExitResult {
         output.print_text(&kill_line(node, leader, process.pid, args.signal))?;
         killed.push(json!({ "id": node.id, "pid": process.pid, "signal": args.signal.to_string() }));
     }
-    // As text, the loop has already printed everything, and `show` would add an empty line.
     if output.json { output.show(&killed, String::new) } else { Ok(()) }
 }
 
-/// Asks the nodes which of them leads, but only if the user has selected `leader`. `None` also if no node leads.
 fn leader_if_selected(cluster: &ClusterDir, selection: &[NodeSelection]) -> ExitResult<Option<u64>> {
     if !selection.contains(&NodeSelection::Leader) {
         return Ok(None);
@@ -81,7 +75,6 @@ fn kill_line(node: &NodeConfig, leader: Option<u64>, pid: u32, signal: SignalNam
     format!("sent {signal} to node {}{role} (pid {pid})", node.id)
 }
 
-/// `keelfs cluster restart`
 fn restart(args: RestartArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.at.dir)?;
     let _lock = ClusterDir::lock(&cluster.dir)?;

@@ -1,8 +1,7 @@
-//! Recreates the missing `cluster.toml` of a trial cluster, which `keelfs cluster` runs on one machine.
+//! Recreates the missing `cluster.toml` of a trial cluster.
 //!
-//! The data directory of each node still has the node's id, its address and the cluster's id. The other settings were
-//! only in the lost file: the places and options of the mounts, and the ports for the text protocol cs733 and for
-//! metrics. They are now taken from the arguments of `keelfs cluster start`, or get their defaults.
+//! The data directories still have the ids and addresses. The mounts and the ports for cs733 and metrics were only in
+//! the lost file, and are taken from the arguments of `keelfs cluster start`.
 
 use super::layout::{default_cs733_address, mounts_or_default};
 use crate::cli::args::StartArgs;
@@ -13,7 +12,6 @@ use keelfs_net::NodeAddress;
 use keelfs_node::DataDirectory;
 use std::net::SocketAddr;
 
-/// Write `cluster.toml` again.
 pub fn rebuild(args: &StartArgs) -> ExitResult {
     let dir = args.at.dir.canonicalize().context(|| format!("cannot open {}", args.at.dir.display()))?;
     let ids = ClusterDir::nodes_in(&dir);
@@ -24,7 +22,6 @@ pub fn rebuild(args: &StartArgs) -> ExitResult {
     for id in ids {
         let data = dir.join(format!("node-{id}"));
         let directory = DataDirectory::open(&data)?;
-        // The directory must belong to the node that its name says, and have an IP address as all trial nodes do.
         let address_if_same_node = directory.address().filter(|_| directory.node == id).cloned();
         let Some(NodeAddress::At(address)) = address_if_same_node else {
             return Err(ExitError::failed(format!("{} is the data of node {}", data.display(), directory.node)));
@@ -35,14 +32,12 @@ pub fn rebuild(args: &StartArgs) -> ExitResult {
         nodes.push(NodeConfig { id, address, cs733: Some(cs733), metrics, mount: mounts.remove(&id) });
         cluster_ids.push(directory.cluster);
     }
-    // `dedup` leaves a single id only if all nodes belong to the same cluster.
     cluster_ids.dedup();
     let [cluster_id] = cluster_ids[..] else {
         return Err(ExitError::failed(format!("{} holds nodes of several clusters", dir.display())));
     };
 
-    // The cluster uses TLS if it has a directory with certificates. Only a `ClusterDir` knows that directory's path, so
-    // `tls` is set once the `ClusterDir` exists.
+    // Only a `ClusterDir` knows the path of the certificates, so `tls` is set below.
     let provisional_tls = false;
     let mut cluster = ClusterDir { dir, config: ClusterConfig::new(cluster_id, nodes, provisional_tls) };
     let certificates = cluster.all_keys();

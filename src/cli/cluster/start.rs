@@ -1,8 +1,5 @@
 //! `keelfs cluster start`: creates a trial cluster if its directory has none, and starts the nodes and mounts that do
 //! not run.
-//!
-//! A trial cluster runs on one machine, and lives in one directory with `cluster.toml` and the data of the nodes. That
-//! directory is *lost* if it has nodes but no `cluster.toml`. The file is then written again from their data.
 
 use super::layout::{checked_mounts, layout};
 use super::recover;
@@ -22,12 +19,10 @@ use keelfs_machine::process::runtime::block_on;
 use std::fs;
 use std::net::SocketAddr;
 
-/// `keelfs cluster start`
 pub fn start(args: StartArgs, output: Output) -> ExitResult {
     // Refuse wrong options before anything is created.
     mount_options(&args.options)?;
-    // The lock needs the directory, so the directory of a new cluster is created first. `check_directory` refuses a
-    // directory that has other files.
+    // The lock needs the directory, so the directory of a new cluster is created first.
     let is_new_cluster = !ClusterDir::exists(&args.at.dir) && !ClusterDir::is_lost(&args.at.dir);
     if is_new_cluster {
         check_directory(&args.at.dir)?;
@@ -35,7 +30,7 @@ pub fn start(args: StartArgs, output: Output) -> ExitResult {
     }
     let _lock = ClusterDir::lock(&args.at.dir)?;
 
-    // Another `keelfs cluster start` may have changed the directory before this one got the lock, so look at it again.
+    // Another `keelfs cluster start` may have changed the directory before this one got the lock.
     if ClusterDir::is_lost(&args.at.dir) {
         recover::rebuild(&args)?;
     }
@@ -50,8 +45,7 @@ pub fn start(args: StartArgs, output: Output) -> ExitResult {
         check_mount_point(&cluster, path)?;
     }
     bring_up(&cluster, &all, args.timeout)?;
-    // The root directory of a new tree belongs to the user root, so an ordinary user could not write to the mount of
-    // their own cluster. Give that directory to the user who has created the cluster.
+    // The root directory of a new tree belongs to root, so an ordinary user could not write to their own cluster.
     let is_creator = cluster.is_own();
     if is_creator && !rustix::process::geteuid().is_root() {
         let remote = cluster.remote(args.timeout)?;
@@ -66,14 +60,13 @@ pub fn start(args: StartArgs, output: Output) -> ExitResult {
 fn create_new(args: &StartArgs) -> ExitResult<ClusterDir> {
     let created = layout(args).and_then(|nodes| create(&args.at.dir, nodes, args.tls));
     if created.is_err() {
-        // A failed start leaves nothing behind: remove the directory if it is empty.
         let _ = fs::remove_dir(&args.at.dir);
     }
     created
 }
 
-/// Prints each mount with the options that its process runs with. A mount that was already running keeps the options of
-/// its own start, so this warns if they differ from those in `cluster.toml`.
+/// A mount that was already running keeps the options of its own start, so this warns if they differ from those in
+/// `cluster.toml`.
 fn show_mounts(cluster: &ClusterDir, output: Output) -> ExitResult {
     let wanted = &cluster.config.mount_options;
     let mounts: Vec<_> = cluster.nodes().filter_map(|node| Some((node.id, node.mount.as_ref()?))).collect();
@@ -87,8 +80,7 @@ fn show_mounts(cluster: &ClusterDir, output: Output) -> ExitResult {
         output.print_text(&format!("mounted at {} (node {id}), options: {options}", path.display()))?;
         is_outdated |= comparable(&[options]) != comparable(wanted);
     }
-    // If `wanted` is empty, the user has never given `-o`, so the warning has no option to name. Even `-o defaults` is
-    // saved in `wanted`.
+    // If `wanted` is empty, the user has never given `-o`, not even `-o defaults`.
     if is_outdated && !wanted.is_empty() {
         let option = format!("-o {}", shell_word(wanted.join(",").as_ref()));
         warn(&format!(
@@ -136,15 +128,11 @@ fn load_existing(args: &StartArgs) -> ExitResult<ClusterDir> {
     Ok(cluster)
 }
 
-/// Whether the arguments name ports that differ from those of an existing node.
 fn asks_for_other_ports(args: &StartArgs, node: &NodeConfig) -> bool {
-    // A node's port is a base port plus the node's id. `differs` is false if the base port is not given, or if the node
-    // has no such port.
     let differs = |base: Option<u16>, address: Option<SocketAddr>| {
         base.zip(address).is_some_and(|(base, address)| u64::from(base) + node.id != u64::from(address.port()))
     };
-    // A node has a port for metrics only if the cluster was created with `--metrics-base-port`. Asking for that port
-    // later is a change too, which `differs` does not see. The other two ports have defaults.
+    // Only the port for metrics has no default, and so may be missing.
     let adds_metrics = args.metrics_base_port.is_some() && node.metrics.is_none();
     adds_metrics
         || differs(args.base_port, Some(node.address))

@@ -9,13 +9,11 @@ use keelfs_machine::console::warn;
 use keelfs_machine::error::ExitResult;
 use keelfs_monitor::health::leader;
 
-/// `keelfs cluster status`
 pub fn status(args: DirArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.dir)?;
     let mut reports = report(&cluster)?;
 
-    // A mount is dead if its process was killed. The nodes of a trial cluster do not watch their mounts, so the failure
-    // is added to their reports here.
+    // The nodes of a trial cluster do not watch their mounts.
     let dead = dead_mounts(&cluster);
     for report in reports.iter_mut().filter(|report| dead.iter().any(|(node, _)| *node == report.id)) {
         report.mount_failure = Some(DEAD_MOUNT.into());

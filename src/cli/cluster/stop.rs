@@ -9,7 +9,6 @@ use keelfs_machine::cluster::stop::{end_mounts, end_nodes, remove_cluster};
 use keelfs_machine::error::{ExitError, ExitResult};
 use serde_json::json;
 
-/// `keelfs cluster stop`
 pub fn stop(args: DirArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.dir)?;
     let _lock = ClusterDir::lock(&cluster.dir)?;
@@ -24,10 +23,8 @@ pub fn stop(args: DirArgs, output: Output) -> ExitResult {
     })
 }
 
-/// `keelfs cluster destroy`
 pub fn destroy(args: DestroyArgs, output: Output) -> ExitResult {
-    // `find::trial_cluster`, which `stop` uses, can fall back to the cluster whose mount contains the working
-    // directory. `destroy` deletes data, so it takes only the cluster in `--dir`.
+    // Unlike `stop`, this deletes data, so it never falls back to the cluster of the working directory's mount.
     let cluster = ClusterDir::load(&args.at.dir)?;
     if !args.yes {
         confirm(&cluster)?;
@@ -52,7 +49,6 @@ fn confirm(cluster: &ClusterDir) -> ExitResult {
     match output::confirm(&format!("delete the cluster in {dir} with all its data?"))? {
         Some(true) => Ok(()),
         Some(false) => Err(ExitError::failed(format!("{dir} was not deleted"))),
-        // There is no terminal to ask.
         None => Err(ExitError::usage(format!("this deletes all data of the cluster in {dir}: confirm with --yes"))),
     }
 }

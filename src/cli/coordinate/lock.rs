@@ -1,10 +1,6 @@
 //! `keelfs lock`: runs a command while it holds a lock in the cluster, as flock(1) does on one machine.
 //!
-//! For example, `keelfs lock /backup.lock -- ./backup` waits for the lock, runs `./backup`, and ends with that
-//! program's exit code. This file acquires the lock. [`supervise`] runs the command, and stops it if the lock is lost.
-//!
-//! With `--publish FILE=VALUE`, the holder also creates a file that exists as long as it has the lock, for example to
-//! tell others its host name. Such files are called *published* here.
+//! With `--publish FILE=VALUE`, the holder also creates a *published* file, which exists as long as it has the lock.
 
 use crate::cli::access::{self, Change};
 use crate::cli::args::values::duration;
@@ -24,37 +20,33 @@ pub fn lock(args: LockArgs) -> ExitResult {
         let (remote, paths) = resolve::all(&args.remote, given).await?;
         let path = &paths[0];
         let published = &paths[1..];
-        // If the user has named a file through a mount, that mount must allow the change. Locking creates the file if
-        // it is missing, and changes nothing otherwise.
+        // Locking creates the file if it is missing, and changes nothing otherwise.
         access::check(&remote, &args.path, path, Change::Create).await?;
-        // A published file is removed again with the lock, so the mount must allow its removal.
+        // A published file is removed again with the lock.
         for ((given, _), file) in args.publish.iter().zip(published) {
             access::check(&remote, given, file, Change::Unlink).await?;
         }
-        // The command may run for long, and the node that the user has named may fail. So use all nodes of the cluster.
+        // The command may run for long, and the node that the user has named may fail.
         remote.with_all_nodes(async |tree| run(tree, &args, path, published).await).await
     })?;
-    // End with the command's exit code. If Ctrl-C has ended the command, this process ends by SIGINT too.
     job::exit(code)
 }
 
-/// Acquires the lock on `path`, runs the command, and returns its exit code. `published` has the files of `--publish`.
-/// Dropping the lock releases it.
+/// Returns the exit code of the command.
 async fn run(tree: &Client, args: &LockArgs, path: &TreePath, published: &[TreePath]) -> ExitResult<i32> {
     let mut signals = PassedSignals::listen()?;
     let lock = tokio::select! {
         lock = acquire(tree, args, path, published) => lock?,
         never = warn_of_timeout(args, path) => match never {},
-        // A signal ends the wait. The exit code is the one with which a shell reports the end by that signal.
+        // With this exit code, a shell reports the end by that signal.
         signal = signals.next() => return Ok(128 + signal.as_raw()),
     };
     supervise(&args.command, &lock, path, signals).await
 }
 
-/// In flock(1), `--timeout` limits the wait for the lock, but here `--wait` does. If the user has given only
-/// `--timeout`, this warns when that time has passed. It never returns, so that the wait for the lock continues.
+/// In flock(1), `--timeout` limits the wait for the lock, but here `--wait` does.
 async fn warn_of_timeout(args: &LockArgs, path: &TreePath) -> ! {
-    // The parsed arguments do not say whether the flag was given, so compare its value with the default.
+    // The parsed arguments do not say whether the flag was given.
     let has_timeout_flag = duration(DEFAULT_TIMEOUT) != Ok(args.remote.timeout);
     if has_timeout_flag && args.wait.is_none() {
         tokio::time::sleep(args.remote.timeout).await;
@@ -65,9 +57,7 @@ async fn warn_of_timeout(args: &LockArgs, path: &TreePath) -> ! {
     std::future::pending().await
 }
 
-/// Waits for the lock, and then creates the published files.
 async fn acquire(tree: &Client, args: &LockArgs, path: &TreePath, published: &[TreePath]) -> ExitResult<Lock> {
-    // Refuse a path that ends with a slash, unless it is a directory.
     for file in published.iter().chain([path]) {
         paths::check_file(tree, file).await?;
     }

@@ -1,8 +1,7 @@
 //! `keelfs txn`: checks and changes several files in one step, or reads several files as of one moment.
 //!
-//! For example, `--if /a=41 --write /a=new --rm /b` becomes one [`Transaction`], which makes both changes if `/a` has
-//! version 41, and none otherwise. The parser of the command line refuses `--read` together with the options that check
-//! or change files, so one call either reads or commits.
+//! The parser refuses `--read` together with the options that check or change files, so one call either reads or
+//! commits.
 
 use super::watch::escaped;
 use crate::cli::access::{self, Change};
@@ -19,7 +18,6 @@ use std::io::{Read, Write, stdin};
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
-/// What the options of `txn` ask for, with the contents of the local files loaded.
 struct Prepared {
     transaction: Transaction,
     /// For each change in order, the path that it writes, renames to, or removes.
@@ -52,16 +50,13 @@ pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
     remote.with_tree(run).await
 }
 
-/// Finds the cluster, and replaces each given path by its path in the tree.
 async fn resolve_items(args: &RemoteArgs, items: Vec<TxnItem>) -> ExitResult<(Remote, Vec<TxnItem<TreePath>>)> {
     let given: Vec<_> = items.iter().cloned().flat_map(TxnItem::paths).collect();
     let (remote, mut paths) = resolve::all(args, &given).await?;
 
     let mut resolved = Vec::new();
     for item in items {
-        // Pair each given path with its resolved path, for the checks that need both. An item has one or two paths.
-        // `map` visits them in the order in which `given` lists them, and `paths` has that order too. So each visit
-        // takes its resolved path from the front of `paths`.
+        // `map` visits the paths of an item in the order of `given`, which `paths` has too.
         let with_both_forms = item.map(|given| (given, paths.remove(0)));
         Box::pin(check_given(&remote, &with_both_forms)).await?;
         resolved.push(with_both_forms.map(|(_, path)| path));
@@ -69,7 +64,6 @@ async fn resolve_items(args: &RemoteArgs, items: Vec<TxnItem>) -> ExitResult<(Re
     Ok((remote, resolved))
 }
 
-/// Builds the transaction from the options, and loads the local files of `--write`. This does not contact the cluster.
 fn prepare(items: &[TxnItem<TreePath>]) -> ExitResult<Prepared> {
     let mut transaction = Transaction::new();
     let mut targets = Vec::new();
@@ -106,26 +100,21 @@ fn prepare(items: &[TxnItem<TreePath>]) -> ExitResult<Prepared> {
     Ok(Prepared { transaction, targets, reads })
 }
 
-/// Commits the transaction, and prints the new version of each target that exists afterwards.
 async fn commit(tree: &Client, transaction: Transaction, targets: &[TreePath], output: Output) -> ExitResult {
     let committed = Box::pin(tree.commit(&transaction)).await?;
 
-    // The result has a version for each target, or 0 if the target does not exist after the transaction.
+    // The version is 0 if the target does not exist after the transaction.
     let files: Vec<_> = targets.iter().zip(committed.versions).filter(|(_, version)| *version > 0).collect();
     show(Some(committed.index), &files, output)
 }
 
-/// The checks for paths that the user has given as local paths: the mount must allow the change, and the path must mean
-/// the same file on this machine as in the tree. Each path of `item` comes as it was given, and as it was resolved.
+/// The checks for local paths. Each path of `item` comes as it was given, and as it was resolved.
 async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> ExitResult {
     match item {
         TxnItem::Read((given, path), _) => resolve::check_link(remote, given, path).await,
         TxnItem::Rename((given_from, from), (given_to, to)) => {
-            // In a move from the local path `a.log` to `/tmp`, the user may mean this machine's `/tmp`. But `txn`
-            // cannot move a file out of the cluster, and would create `/tmp` in the tree. Refuse such a target.
             let advice = "use mv(1)";
             resolve::check_target(remote, given_from, from, given_to, advice).await?;
-            // The user must be allowed to take the source from its directory, and to replace a file at the target.
             access::check_moved(remote, given_from, from, to).await?;
             access::check(remote, given_to, to, Change::Unlink).await
         }
@@ -135,8 +124,6 @@ async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> 
     }
 }
 
-/// Fails if the spelling of a path does not fit its file or its use, such as `file/`, or `dir/.` in a removal. Also
-/// fails if a rename would put a symbolic link in place of the file to which that link leads.
 async fn check_paths(tree: &Client, items: &[TxnItem<TreePath>]) -> ExitResult {
     for item in items {
         match item {
@@ -154,8 +141,7 @@ async fn check_paths(tree: &Client, items: &[TxnItem<TreePath>]) -> ExitResult {
     Ok(())
 }
 
-/// The content of a local file, or of standard input for `-`. At most `bytes_max + 1` bytes are read: the one extra
-/// byte is enough for the transaction to be refused as too large.
+/// At most `bytes_max + 1` bytes are read: the extra byte is enough for the transaction to be refused as too large.
 fn load(file: &Path, bytes_max: usize) -> std::io::Result<Vec<u8>> {
     let source: Box<dyn Read> = if file == "-" { Box::new(stdin()) } else { Box::new(File::open(file)?) };
     let mut contents = Vec::new();
@@ -183,8 +169,7 @@ async fn read(tree: &Client, reads: &[(TreePath, PathBuf)], output: Output) -> E
     show(None, &versions.collect::<Vec<_>>(), output)
 }
 
-/// Writes `bytes` durably to a hidden file beside the local file `to`. Returns the hidden file, and the path that it is
-/// to replace, which is `to` with its links followed.
+/// Returns the hidden file, and the path that it is to replace.
 fn save_beside(to: &Path, mode: u32, bytes: &[u8]) -> std::io::Result<(NamedTempFile, PathBuf)> {
     let target = modes::target(to)?;
     let mut copy = modes::copy_beside(&target, mode)?;
@@ -193,7 +178,7 @@ fn save_beside(to: &Path, mode: u32, bytes: &[u8]) -> std::io::Result<(NamedTemp
     Ok((copy, target))
 }
 
-/// Prints each file with its version. `index` is the log index of the transaction; a read has none.
+/// `index` is the log index of the transaction; a read has none.
 fn show(index: Option<u64>, files: &[(&TreePath, u64)], output: Output) -> ExitResult {
     if !output.json {
         for (path, version) in files {

@@ -1,8 +1,6 @@
 //! `keelfs watch`: prints a line for each change at or below a path, or runs a command after each burst of changes.
 //!
-//! For example, a program replaces three files in `/tls` within a few milliseconds. With `--exec`, the command runs
-//! once, and gets the lines of all their events on its standard input. An outage does not end the subcommand: it waits,
-//! and continues after the last event that it has seen.
+//! An outage does not end the subcommand: it waits, and continues after the last event that it has seen.
 
 use crate::cli::args::WatchArgs;
 use crate::cli::output::{self, Output};
@@ -30,7 +28,6 @@ const QUIET_TIME: Duration = Duration::from_millis(100);
 const BURST_TIME: Duration = Duration::from_secs(2);
 /// If failed runs have left more events than this, one `rescan` replaces them.
 const UNHANDLED_EVENTS_MAX: usize = 10_000;
-/// The pause after no node has answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 pub async fn watch(args: WatchArgs, output: Output) -> ExitResult {
@@ -86,7 +83,6 @@ async fn begin(tree: &Client, args: &WatchArgs, path: &TreePath) -> ExitResult<W
     Ok(watcher)
 }
 
-/// Prints events until the reader of the output ends.
 async fn print_events(mut watcher: Watcher, output: Output) -> ExitResult {
     let mut reader_ended = std::pin::pin!(output::reader_ended());
     loop {
@@ -120,9 +116,9 @@ async fn next_events(watcher: &mut Watcher) -> keelfs_client::Result<Vec<Event>>
 
 /// `--exec`: runs the command at the start, and after each burst of changes.
 ///
-/// No events are read while the command runs: the nodes keep a history of recent events, from which the watcher
-/// continues. If that history no longer reaches back far enough, the command gets a `rescan` event instead, which says
-/// that anything may have changed. The events of a failed run are passed to the next run again.
+/// No events are read while the command runs: the watcher continues from the nodes' history afterwards. If that history
+/// no longer reaches back far enough, the command gets a `rescan` event instead. The events of a failed run are passed
+/// to the next run again.
 async fn run_after_changes(
     tree: &Client,
     mut watcher: Watcher,
@@ -131,17 +127,16 @@ async fn run_after_changes(
     command: &OsStr,
     output: Output,
 ) -> ExitResult {
-    // The first run gets the events that `--since` or `--initial` asks for. Without these flags it gets `rescan`,
-    // because anything may have changed before the start. If the history no longer reaches back to `--since`, the error
-    // `HistoryGone` ends the subcommand, as the help of that flag promises. Only the loop below turns it into `rescan`.
+    // Anything may have changed before the start, so the first run gets `rescan` by default. Here `HistoryGone` ends
+    // the subcommand, as the help of `--since` promises.
     let mut events = match args.since {
         Some(_) => next_events(&mut watcher).await?,
         None if args.initial => watcher.take_initial(),
         None => vec![watcher.rescan(path)],
     };
 
-    // From here on, SIGTERM is caught, and acted on only between two runs. So a running command completes, and does not
-    // overlap with the command of a restarted `keelfs watch`.
+    // SIGTERM is acted on only between two runs, so that a running command does not overlap with that of a restarted
+    // `keelfs watch`.
     let mut terminated = listen(Signal::TERM)?;
     loop {
         let status = run_in_shell(command, &lines(&events, output));
@@ -172,7 +167,6 @@ async fn run_after_changes(
     }
 }
 
-/// Waits for an event, and collects those that follow it closely.
 async fn burst(watcher: &mut Watcher) -> keelfs_client::Result<Vec<Event>> {
     let mut events = next_events(watcher).await?;
     let end = Instant::now() + BURST_TIME;
@@ -183,7 +177,7 @@ async fn burst(watcher: &mut Watcher) -> keelfs_client::Result<Vec<Event>> {
 }
 
 fn run_in_shell(command: &OsStr, input: &[u8]) -> std::io::Result<ExitStatus> {
-    // The input is a file in memory. A full pipe would block this process if the command does not read its input.
+    // A pipe could fill up, and block this process, if the command does not read its input.
     let mut file = File::from(rustix::fs::memfd_create("events", rustix::fs::MemfdFlags::CLOEXEC)?);
     file.write_all(input)?;
     file.rewind()?;
@@ -194,7 +188,6 @@ fn lines(events: &[Event], output: Output) -> Vec<u8> {
     events.iter().flat_map(|event| (line(event, output) + "\n").into_bytes()).collect()
 }
 
-/// Formats an event as fields separated by tabs, or as a JSON object. A rename also has the file's former path.
 fn line(Event { index, kind, path, version, .. }: &Event, output: Output) -> String {
     let (word, from) = kind.word_and_former_path();
     let paths = [("path", path)].into_iter().chain(from.map(|from| ("from", from)));

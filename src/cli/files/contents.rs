@@ -1,7 +1,4 @@
 //! `keelfs read`, which prints a file, and `keelfs write` and `keelfs cas`, which replace the whole content of a file.
-//!
-//! `cas` (compare-and-swap) is a write on the condition that the file still has a given version. Version 0 stands for a
-//! file that does not exist.
 
 use super::input::Input;
 use super::stat::show_version;
@@ -16,25 +13,20 @@ use keelfs_machine::error::{Exit, ExitError, ExitResult};
 use serde_json::json;
 use std::time::Duration;
 
-/// The largest file that can be printed as JSON. The content is one JSON value, and so is held in memory as a whole.
+/// The content is one JSON value, and so is held in memory as a whole.
 const JSON_BYTES_MAX: u64 = 64 << 20;
 
-/// `keelfs read`
 pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
-    // Reading follows a symbolic link at the end of the path. Refuse the link if the user has named it by a local path,
-    // and it leaves its mount. For example, a link to `/etc/passwd` means this machine's file to the user, but this
-    // subcommand would read `/etc/passwd` of the cluster's tree.
     Box::pin(resolve::check_link(remote, &args.path, path)).await?;
     let read = async |live: &Client| {
-        // With `--snapshot`, this is a client of that snapshot, and otherwise of the live tree.
         let client = &paths::tree(live, snapshot).await?;
         if output.json { print_json(client, path, output).await } else { print(client, path).await }
     };
     remote.with_tree(read).await
 }
 
-/// Opens the file to which a path leads. Most paths have no symbolic links, so they are looked for only after a refusal.
+/// Most paths have no symbolic links, so they are looked for only after a refusal.
 async fn open(client: &Client, path: &TreePath) -> ExitResult<Reader> {
     if !path.spelling().is_directory {
         match client.open(path).await {
@@ -45,7 +37,6 @@ async fn open(client: &Client, path: &TreePath) -> ExitResult<Reader> {
     Ok(client.open(paths::followed(client, "read", path).await?).await?)
 }
 
-/// Copies a file to standard output, until the file ends or the reader of the output does.
 async fn print(client: &Client, path: &TreePath) -> ExitResult {
     let mut reader = open(client, path).await?;
     while let Some(chunk) = reader.chunk().await.map_err(|error| error.and("the output is incomplete"))? {
@@ -73,35 +64,29 @@ async fn print_json(client: &Client, path: &TreePath, output: Output) -> ExitRes
     output.show(&with_path(path, object), String::new)
 }
 
-/// `keelfs write`
 pub async fn write(args: WriteArgs, output: Output) -> ExitResult {
     put(&args.path, &args.content, None, output).await
 }
 
-/// `keelfs cas`. If the version differs, the current one is printed.
 pub async fn cas(args: CasArgs, output: Output) -> ExitResult {
     put(&args.path, &args.content, Some(args.version), output).await
 }
 
-/// Replaces the content of a file. With `if_version`, the file must have that version.
 async fn put(given: &GivenPath, args: &ContentArgs, if_version: Option<u64>, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, given).await?;
     access::check(remote, given, path, Change::with_ttl(args.ttl)).await?;
     let input = Input::open(&args.file)?;
     remote
         .with_tree(async |client| {
-            // Refuse `name/`, unless that is a directory.
             paths::check_file(client, path).await?;
             Box::pin(write_input(client, path, input, args, if_version, output)).await?;
-            // With `--ttl`, the user may expect the file to vanish entirely, but earlier snapshots keep it.
             Box::pin(warn_of_snapshots(client, path, args.ttl)).await;
             Ok(())
         })
         .await
 }
 
-/// Writes the file, and prints its new version. If the file does not have the version `if_version`, this prints its
-/// current version instead, and fails.
+/// Prints the file's new version, or after a mismatch its current one.
 async fn write_input(
     client: &Client,
     path: &TreePath,
@@ -130,7 +115,7 @@ async fn write_input(
     }
 }
 
-/// Says why a compare-and-swap has failed. Version 0 stands for a file that does not exist.
+/// Version 0 stands for a file that does not exist.
 fn mismatch(wanted: u64, current: u64) -> String {
     match (wanted, current) {
         // The current version is looked up after the refusal, so the file may be gone by then.

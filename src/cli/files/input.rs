@@ -9,10 +9,8 @@ use std::pin::Pin;
 use std::task::Poll;
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// The most bytes of one read.
 const READ_BYTES_MAX: usize = 256 << 10;
 
-/// An open local file, or standard input.
 pub struct Input {
     pub source: Box<dyn Read + Send>,
     /// What messages call the source.
@@ -20,7 +18,6 @@ pub struct Input {
 }
 
 impl Input {
-    /// Opens a file. The name `-` means standard input.
     pub fn open(file: &Path) -> ExitResult<Input> {
         if file == Path::new("-") {
             return Ok(Input { source: Box::new(stdin()), name: "standard input".into() });
@@ -30,8 +27,8 @@ impl Input {
     }
 }
 
-/// The read is not really asynchronous: it blocks the thread of the subcommand, as long as a pipe has no data. That is
-/// harmless, because other threads serve the connections to the nodes, and keep the session alive.
+/// The read blocks the thread of the subcommand while a pipe has no data. That is harmless, because other threads serve
+/// the connections, and keep the session alive.
 impl AsyncRead for Input {
     fn poll_read(mut self: Pin<&mut Self>, _: &mut std::task::Context, buffer: &mut ReadBuf) -> Poll<io::Result<()>> {
         loop {

@@ -1,8 +1,4 @@
 //! The subcommands on names: `keelfs ls`, `keelfs mkdir`, `keelfs mv` and `keelfs rm`.
-//!
-//! Each first lets [`resolve`] turn its arguments into a cluster and paths in the tree. If the user has named a file
-//! through a mount, [`access`] checks that this mount would allow the change. [`paths`] checks what slashes, dots and
-//! links in a path mean.
 
 use super::stat::kind;
 use crate::cli::access::{self, Change};
@@ -15,7 +11,6 @@ use keelfs_machine::mounted_path::Mount;
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt;
 
-/// `keelfs ls`
 pub async fn ls(LsArgs { path, snapshot, remote }: LsArgs, output: Output) -> ExitResult {
     let given = path.unwrap_or_else(|| match Mount::of_working_directory() {
         Some(_) => GivenPath::Local(".".into()),
@@ -39,10 +34,9 @@ fn entry_json(path: &TreePath, file: &Metadata) -> serde_json::Value {
     with_path(path, object)
 }
 
-/// The entries of the directory at `path`. If that is another kind of file, the list has only this file, as in ls(1).
+/// If `path` is no directory, the list has only this file, as in ls(1).
 async fn list(client: &Client, path: &TreePath) -> ExitResult<Vec<(TreePath, Metadata)>> {
-    // `read_dir` follows no symbolic links, but `ls /current/logs` must work if `/current` is one. So the cluster is
-    // asked for `real`, in which such links are resolved. The returned paths still begin with `path`.
+    // `read_dir` follows no symbolic links, but `ls /current/logs` must work if `/current` is one.
     let real = &paths::followed_above(client, "list", path).await?;
     match client.read_dir(real).await {
         Err(error) if error.kind() == ErrorKind::NotADirectory => {
@@ -52,7 +46,6 @@ async fn list(client: &Client, path: &TreePath) -> ExitResult<Vec<(TreePath, Met
     }
 }
 
-/// `keelfs mkdir`
 pub async fn mkdir(MkdirArgs { at: args, parents }: MkdirArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
     access::check(remote, &args.path, path, Change::Create).await?;
@@ -63,26 +56,21 @@ pub async fn mkdir(MkdirArgs { at: args, parents }: MkdirArgs, output: Output) -
     confirm(output, path, "created")
 }
 
-/// `mkdir --parents`
 async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath) -> ExitResult {
     resolve::check_without_mount_point(client, given, "create").await?;
     Ok(client.create_dir_all(path).await?)
 }
 
-/// `keelfs mv`
 pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
     let (remote, paths) = resolve::all(&args.remote, [&args.from, &args.to]).await?;
     let from = &paths[0];
-    // The target as the user has named it. If it is a directory, the file's new path `to` is inside it.
     let named = &paths[1];
-    // Refuse `keelfs mv a.log /tmp` if `/tmp` is a directory only on this machine: the user may mean that directory.
     Box::pin(resolve::check_target(&remote, &args.from, from, &args.to, "use mv(1)")).await?;
 
     let rename = async |client: &Client| {
         let to = new_path(client, from, named).await?;
         Box::pin(access::check_moved(&remote, &args.from, from, &to)).await?;
-        // A move into the directory `named` changes that directory's entries, which is a `Write`. Any other move
-        // creates or replaces the name `named`, which needs the same permission as its removal, an `Unlink`.
+        // Creating or replacing the name `named` needs the same permission as its removal.
         let moves_into_directory = to != *named;
         let change = if moves_into_directory { Change::Write } else { Change::Unlink };
         access::check(&remote, &args.to, named, change).await?;
@@ -93,16 +81,15 @@ pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
     confirm(output, &to, "moved")
 }
 
-/// The path that `from` gets. As with mv(1), the file moves into the `named` target if that is a directory.
+/// As with mv(1), the file moves into the `named` target if that is a directory.
 async fn new_path(client: &Client, from: &TreePath, named: &TreePath) -> ExitResult<TreePath> {
     paths::check_source(client, from).await?;
     let leads_to_directory = async |path| paths::leads_to_directory(client, path).await;
     let to = match (client.metadata(named).await, from.split()) {
         (Ok(found), Some((_, name))) if found.is_dir() => named.join(name),
-        // `named` is no directory but leads to one, so it is a symbolic link. In `keelfs mv /note /current`, the user
-        // probably means to move the file into that directory, but the file would replace the link: refuse that. In
-        // `keelfs mv /next /current`, where both are links to directories, replacing the link is the purpose. So only
-        // a source that leads to something other than a directory is refused.
+        // `named` is a link to a directory. In `keelfs mv /note /current`, the user probably means that directory, but
+        // the file would replace the link. In `keelfs mv /next /current`, where both are links to directories,
+        // replacing the link is the purpose.
         (Ok(_), Some(_))
             if leads_to_directory(named).await == Some(true) && leads_to_directory(from).await == Some(false) =>
         {
@@ -113,12 +100,10 @@ async fn new_path(client: &Client, from: &TreePath, named: &TreePath) -> ExitRes
         (Err(error), _) if error.kind() != ErrorKind::NotFound => return Err(error.during("find", named).into()),
         _ => named.clone(),
     };
-    // Refuse to move a file to `name/`, or a symbolic link onto its own target.
     paths::check_target(client, from, &to).await?;
     Ok(to)
 }
 
-/// `keelfs rm`
 pub async fn rm(args: RmArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     let check_and_remove = async |client: &Client| {
@@ -140,8 +125,8 @@ async fn remove(client: &Client, path: &TreePath, RmArgs { recursive, directory,
         Err(error) if error.kind() == ErrorKind::IsADirectory => {
             Err(error.and("use --directory to remove an empty directory"))
         }
-        // A node refuses each removal by a read-only client, whether or not the file exists. For a missing file, the
-        // user should get "not found", as other clients do. So look the file up, and prefer the error of that lookup.
+        // A node refuses each removal by a read-only client, even of a missing file. The user should then get "not
+        // found", as other clients do.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             let lookup_error = client.metadata(path).await.err();
             Err(lookup_error.unwrap_or(error).during("remove", path))
@@ -150,7 +135,6 @@ async fn remove(client: &Client, path: &TreePath, RmArgs { recursive, directory,
     }
 }
 
-/// Reports a success, as in `{"path": "/a", "removed": true}`. Without `--json`, nothing is printed.
 fn confirm(output: Output, path: &TreePath, what: &str) -> ExitResult {
     if output.json { output.show(&with_path(path, json!({ what: true })), String::new) } else { Ok(()) }
 }

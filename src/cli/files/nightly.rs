@@ -1,13 +1,11 @@
 //! `keelfs nightly`: a backup of the whole tree into a [directory](keelfs_backup::series), started by a timer of
 //! systemd.
 //!
-//! `keelfs nightly on DIR` saves the [`Plan`] (where the backups go, how often, and how many stay) in that directory
-//! and in this machine's [`settings`], and starts the timer, which runs `keelfs nightly run` ([`mod@run`]).
+//! `keelfs nightly on DIR` saves the [`Plan`] in that directory and in this machine's [`settings`], and starts the
+//! timer, which runs `keelfs nightly run` ([`mod@run`]).
 //!
-//! The archives in the directory, a [`Series`], are the only list of the backups. Several machines may have the same
-//! directory: a run holds a lock in the cluster, so only one of them makes the backup. The cluster also keeps a
-//! [record] of each machine's plan and last result, so that `keelfs status` can report a missing backup. The nodes
-//! hold back some disk space, so they can store that record even when the cluster is full.
+//! The archives in the directory are the only list of the backups. The cluster keeps a [record] of each machine's plan
+//! and last result. The nodes hold back some disk space, so they can store that record even when the cluster is full.
 
 use crate::cli::args::{NightlyArgs, NightlyCommand, NightlyRunArgs};
 use crate::cli::find;
@@ -54,19 +52,16 @@ async fn turn_on(args: NightlyArgs, output: Output) -> ExitResult {
     if is_in_keelfs {
         return refused("it is in keelfs, so it would be lost with the files; name a directory on another disk");
     }
-    // `installed` has the data directory and the settings of the node that the package runs on this machine.
     let installed = find::node_of_package()?;
     if installed.data.canonicalize().is_ok_and(|data| directory.starts_with(data)) {
         return refused("it is in the data directory of this node; name a directory on another disk");
     }
-    // `/etc/fstab` may ask for a mount at or above the directory. While that mount is missing, the directory is on the
-    // disk beneath the mount point, and the mount would later hide the backups.
+    // While a mount of `/etc/fstab` is missing, the backups would go beneath its mount point, and later be hidden.
     if let Some(point) = settings::missing_mount(&directory) {
         return refused(&format!("{0} is not mounted; run `mount {0}`", shell_word(&point)));
     }
 
-    // The timer runs `keelfs nightly run` without naming a cluster, and so backs up the cluster of this machine. Check
-    // that the directory does not contain the backups of another cluster.
+    // The timer names no cluster, and so backs up the cluster of this machine.
     let other_certificate = None;
     let remote = Remote::of_machine(&installed, other_certificate, ANSWER_TIME)?;
     let cluster = remote.cluster().await?;
@@ -79,7 +74,6 @@ async fn turn_on(args: NightlyArgs, output: Output) -> ExitResult {
     let plan = store_plan(&args, &series, former.as_ref())?;
     settings::save(&plan)?;
     warn_of_surplus(&plan, former, &series);
-    // Store the plan's directory and interval in the cluster's record of this machine. The record's other fields stay.
     let no_other_change = |_: &mut record::NightlyRecord| {};
     report_to(&remote, &plan, no_other_change).await;
 
@@ -130,8 +124,7 @@ fn store_plan(args: &NightlyArgs, series: &Series, former: Option<&Plan>) -> Exi
     Ok(plan)
 }
 
-/// Warns if the new plan would delete existing archives, its *surplus*, or has a lower `--keep` than this machine's
-/// former plan, which may be for another directory.
+/// `former` is this machine's former plan, which may be for another directory.
 fn warn_of_surplus(plan: &Plan, former: Option<Plan>, series: &Series) {
     let surplus = plan.surplus_archives(series);
     if surplus > 0 {
@@ -178,7 +171,7 @@ async fn forget_machine(machine: &str, output: Output) -> ExitResult {
     })
 }
 
-/// Removes the cluster's record of a machine's backups. Fails with [`Exit::NotFound`] if there is none.
+/// Fails with [`Exit::NotFound`] if the cluster has no record of this machine.
 async fn remove_record(machine: &str) -> ExitResult {
     let failed = |failure| ExitError::call("forget the nightly backup of", machine, &failure);
     let remove = async |tree: &Client| {

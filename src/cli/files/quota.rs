@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 
 pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {
     let (remote, named_path) = &resolve::path(&args.remote, &args.path).await?;
-    // If the user has named a symbolic link, `path` is the link's target, whose quotas are listed.
     let path = &resolve::examined(remote, &args.path, named_path).await?;
     let found = fetch_quotas(&remote.tree().await?, path).await;
     let mut quotas = found.map_err(|failure| failed(path, &failure))?;
@@ -26,12 +25,10 @@ pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {
     })
 }
 
-/// The quotas at or below `path`. A node answers with one page at a time, in the order of the inode numbers. Each query
-/// continues after the last inode of the page before, and an empty page is the end.
+/// The quotas at or below `path`. They come in pages, ordered by inode number.
 async fn fetch_quotas(tree: &Client, path: &TreePath) -> Result<Vec<QuotaUse>, Failure> {
     let top_ino = tree.resolve(path).await?.ino;
     let mut all = Vec::new();
-    // No inode has the number 0, so the first page begins with the first quota.
     let mut after = Ino(0);
     // The node limits the size of a page anyway.
     let no_page_limit = u32::MAX;
@@ -55,7 +52,7 @@ fn to_json(quota: &QuotaUse) -> Value {
     });
     match TreePath::new(&quota.path) {
         Ok(path) => output::with_path(&path, object),
-        // For a path that is too long, the node sends `<inode N>`. Then only `ino` identifies the directory.
+        // For a path that is too long, the node sends `<inode N>`.
         Err(_) => object,
     }
 }

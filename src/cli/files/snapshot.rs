@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// The names of the restore's options on the command line. The library puts them into its errors and warnings.
+/// The library puts these names into its errors and warnings.
 const FLAGS: OptionNames = OptionNames { to: "--to", missing: "--missing", replace: "--replace" };
 
 pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
@@ -34,7 +34,6 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
         Schedule(args) => &args.remote,
         Limit(args) => &args.remote,
     };
-    // Only `restore` has paths. `paths[0]` will be the restored path, and `paths[1]` that in `--to`, if it is given.
     let given = match &subcommand {
         Restore(args) => [&args.path].into_iter().chain(&args.to).collect(),
         _ => Vec::new(),
@@ -68,7 +67,7 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
     remote.with_tree(work).await
 }
 
-/// Checks the paths of `snapshot restore`: `path` is the restored file, and `elsewhere` is the target in `--to`.
+/// `elsewhere` is the target in `--to`.
 async fn check_restore_paths(
     remote: &Remote,
     args: &SnapshotRestoreArgs,
@@ -90,7 +89,7 @@ async fn check_restore_paths(
     Ok(())
 }
 
-/// A row of `snapshot list`. The sizes are `None` if the certificate does not allow asking for them.
+/// The sizes are `None` if the certificate does not allow asking for them.
 struct ListedSnapshot {
     snapshot: Snapshot,
     disk_bytes: Option<u64>,
@@ -116,7 +115,6 @@ async fn listed_snapshots(tree: &Client) -> Result<Vec<ListedSnapshot>, Error> {
 }
 
 async fn list(tree: &Client, output: Output) -> ExitResult {
-    // A real directory named `.snapshots` hides the snapshots that a mount would show under that name.
     if let Some((what, advice)) = tree.hidden_snapshots().await {
         console::warn(&format!("{what}; {advice}"));
     }
@@ -166,13 +164,11 @@ fn difference_line(difference: &Difference) -> String {
     format!("{change}\t{}\n", paths.join("\t"))
 }
 
-/// The word for a difference, and its paths: the file's path, and after a rename also its former path.
 fn word_and_paths(difference: &Difference) -> (&'static str, impl Iterator<Item = &[u8]>) {
     let (change, from) = difference.kind.word_and_former_path();
     (change, [&difference.path].into_iter().chain(from).map(|path| Path::as_os_str(path).as_bytes()))
 }
 
-/// `snapshot restore`: restores `path` in its place, or at `elsewhere`.
 async fn restore(
     tree: &Client,
     args: &SnapshotRestoreArgs,
@@ -183,46 +179,38 @@ async fn restore(
     let snapshot = tree.snapshot(&args.snapshot.name).await?;
     let (from, to) = &restored_paths(&snapshot.client, tree, path, elsewhere).await?;
     let source_kind = snapshot.metadata(from).await.ok().map(|found| found.kind());
-    // Unless a directory is restored, neither path may end with a slash.
     if source_kind.is_some_and(|kind| kind != FileKind::Directory) {
         paths::check_file(&snapshot.client, path).await?;
         paths::check_file(tree, elsewhere.unwrap_or(path)).await?;
     }
     let is_link = source_kind == Some(FileKind::Symlink);
 
-    // Prepare the restore, which changes nothing yet. Collect all that will be reported about it now, because running
-    // the restore consumes it.
+    // Collect all that will be reported first, because running the restore consumes it.
     let restore = snapshot.prepare_restore(from, to, Existing::of(args.replace, args.missing), &FLAGS).await?;
     if !args.delete_expiring {
         restore.check_omitted("--delete-expiring").await?;
     }
-    // A dry run lists what it would do. `--missing` lists its effects in a real run too: the names that it brings back.
     let effects = if args.dry_run || args.missing { Some(restore.effects().await?) } else { None };
     let mut warnings = restore.warnings(&FLAGS);
     if is_link {
         warnings.push(format!("{from} is a symbolic link; what it leads to is not restored"));
     }
     let name_count = restore.count();
-    // A program that has a file open keeps the old file if the restore replaces or deletes it. This filter selects such
-    // old files, so that `warn_of_users` can ask after the restore which mounts still use them.
     let deleted_files_filter = restore.deleted_files_filter.clone();
     let mut object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": name_count });
-    // `--missing` leaves some files out, such as the journals of existing databases. `mixed` says whether the names
-    // that come back will stand beside files that were created or changed after the snapshot.
     if let Some(missing) = &restore.missing {
         object["left_out"] =
             missing.left_out.iter().map(|(path, why)| with_path(path, json!({ "why": why }))).collect();
         object["mixed"] = missing.is_mixed.into();
     }
 
-    // A database that runs in the target can damage the restored files. So refuse or warn if programs use the target.
+    // A database that runs in the target can damage the restored files.
     let mut tolerated = Tolerated::Nobody;
     if args.replace {
         tolerated = report::check_users(tree, to, args.force, args.dry_run).await?;
     }
     if !args.dry_run {
         let mut progress = Progress::new();
-        // A restore from a snapshot copies no data.
         let bytes_copied = 0;
         let show_progress = move |names_so_far| progress.count("restoring", names_so_far, bytes_copied);
         restore.run(tolerated, &mut Terminal(Signals::listen()?), show_progress).await?;
@@ -240,8 +228,6 @@ async fn restore(
         object["dry_run"] = true.into();
         return output.show(&with_path(to, object), || report::summary(&effects.unwrap_or_default()));
     }
-    // The cluster may be unable to tell which mounts use the old files, as with a scoped certificate. `warn_of_users`
-    // then gives a general warning, but only if files were replaced. A symbolic link does not count as such a file.
     let has_replaced = args.replace && !is_link;
     object["still_used_by"] = report::warn_of_users(tree, &deleted_files_filter, has_replaced).await.into();
     output.show(&with_path(to, object), || {
@@ -255,14 +241,13 @@ async fn restore(
     })
 }
 
-/// The path to restore from in the snapshot `old`, and the path to restore to in the `live` tree. `to` is the path in
-/// `--to`.
+/// The path to restore from in the snapshot `old`, and the path to restore to in the `live` tree.
 ///
 /// `path` may be a symbolic link in the snapshot, such as `/current` with the target `v1`:
 ///
 /// * Normally `/v1` is restored, because `read` and `history` show that file for `/current`.
-/// * If the link has since been removed or redirected to `v2`, restoring `/v1` would not bring back what `/current`
-///   showed. So the link itself is restored, unless `--to` is given.
+/// * If the link has since been removed or redirected, restoring `/v1` would not bring back what `/current` showed. So
+///   the link itself is restored, unless `--to` is given.
 /// * If the link leads to no file of the snapshot, the link itself is restored.
 async fn restored_paths(
     old: &Client,
@@ -276,18 +261,15 @@ async fn restored_paths(
         return Ok((old_destination, paths::followed_above(live, "restore", to).await?));
     }
 
-    // `named` is the file that the last name of `path` denotes. Unless that is a link, it equals `old_destination`.
     let named = paths::followed_above(old, "restore", path).await?;
     let restored = match live.real_path(&named).await {
         Ok(live_destination) if live_destination == old_destination => old_destination,
         Err(error) if error.kind() == ErrorKind::Unavailable => return Err(failed(error).into()),
-        // In the live tree, the same path leads elsewhere, or cannot be followed.
         _ => named,
     };
     Ok((restored.clone(), restored))
 }
 
-/// `snapshot schedule`: sets or removes the named schedule, if there is a name, and then lists all schedules.
 async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> ExitResult {
     match (&args.name, args.every.zip(args.keep)) {
         (Some(name), Some((every, keep))) => tree.set_schedule(name, every, keep).await?,
@@ -305,7 +287,6 @@ async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> ExitRes
     output.show(&objects.collect::<Value>(), || if all.is_empty() { "no schedules".into() } else { table })
 }
 
-/// `keelfs history`
 pub async fn history(args: PathArgs, output: Output) -> ExitResult {
     let (remote, path) = resolve::path(&args.remote, &args.path).await?;
     Box::pin(resolve::check_link(&remote, &args.path, &path)).await?;
@@ -320,7 +301,6 @@ pub async fn history(args: PathArgs, output: Output) -> ExitResult {
     });
     let rows = all.iter().map(|FileVersion { metadata: file, snapshots, is_current, .. }| {
         let names: Vec<_> = snapshots.iter().map(Snapshot::name).chain(is_current.then_some("(now)")).collect();
-        // Of three or more names, show only the first and the last.
         let found_in =
             if let [first, _, .., last] = names[..] { format!("{first} … {last}") } else { names.join(", ") };
         let size = if file.kind() == FileKind::Symlink { "link".into() } else { file.size().to_string() };

@@ -8,12 +8,10 @@ use keelfs_fs::{Attributes, FileKind, Timestamp};
 use keelfs_machine::error::{ExitError, ExitResult};
 use serde_json::json;
 
-/// `keelfs stat`
 pub async fn stat(args: StatArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     let client = &remote.tree().await?;
-    // Follow the symbolic links in the directories of the path. As with stat(1), a link at the end of the path is shown
-    // itself, unless a slash comes after it.
+    // As with stat(1), a link at the end of the path is shown itself.
     let resolved = &paths::followed_above(client, "stat", path).await?;
     if args.version_only {
         return show_version(output, path, client.metadata(resolved).await?.version());
@@ -48,7 +46,6 @@ fn stat_text(path: &TreePath, file: &Attributes, ttl_seconds: Option<u64>) -> St
         format!("path     {}", output::for_stdout(path.as_bytes())),
         format!("kind     {}, {} bytes", kind(file.kind), file.size),
         format!("version  {}", file.version.0),
-        // The index of the log entry that last changed anything of the file, whether its content or its metadata.
         format!("change   {}", file.change.0),
         format!("expiry   {ttl}"),
         format!("mode     {:04o}, uid {}, gid {}, {links}", file.mode, file.uid, file.gid),
@@ -70,8 +67,7 @@ pub fn kind(kind: FileKind) -> &'static str {
     }
 }
 
-/// A time as in `1970-01-01T00:00:00.001Z`. humantime prints only the years 1970 to 9999, so other times are in
-/// seconds.
+/// humantime prints only the years 1970 to 9999, so other times are in seconds.
 pub fn rfc3339(time: Timestamp) -> String {
     const YEAR_10000_SECONDS: i64 = 253_402_300_800;
     if !(0..YEAR_10000_SECONDS).contains(&time.seconds) {

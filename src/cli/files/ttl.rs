@@ -1,5 +1,5 @@
-//! `keelfs ttl`, which shows or sets the time to live of a file, and the warning about snapshots that `write` and
-//! `cas` print too. A time to live of 0 means that the file does not expire.
+//! `keelfs ttl`, which shows or sets the time to live of a file. A time to live of 0 means that the file does not
+//! expire.
 
 use super::stat::kind;
 use crate::cli::access::{self, Change};
@@ -17,7 +17,6 @@ use std::time::{Duration, UNIX_EPOCH};
 pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
     let (remote, path) = &resolve::path(&args.at.remote, &args.at.path).await?;
     if args.recursive {
-        // `target` is the path with its symbolic links followed, including a link at its end that leads to a file.
         let target = &resolve::examined(remote, &args.at.path, path).await?;
         let all = remote.with_tree(async |client| expiring(client, path, target).await).await?;
         return output.show(&Vec::from_iter(all.iter().map(expiring_json)), || expiring_table(&all));
@@ -26,7 +25,6 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
     let set_and_read = async |client: &Client| {
         if let Some(ttl) = args.duration {
             access::check(remote, &args.at.path, path, Change::with_ttl(args.duration)).await?;
-            // `set_ttl` removes the expiry if the duration is 0.
             client.set_ttl(path, Some(Duration::from_nanos(ttl.ns))).await?;
         }
         let seconds = client.ttl(path).await?.map(|left| left.as_secs());
@@ -44,11 +42,9 @@ pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
 /// The files that will expire at or below `target`. If `path` is a symbolic link to `target`, the link's own expiry is
 /// included too.
 async fn expiring(client: &Client, path: &TreePath, target: &TreePath) -> ExitResult<Vec<Expiring>> {
-    // `real_directory` follows the links in the directories of `path`, but not a link at its end.
     let named_file = &client.real_directory(path).await?;
     let mut all = client.expiring_below(target).await?;
-    // Usually the named file is `target` itself, and so is covered already. A link is covered only if it lies below its
-    // own target, such as `/a/up` that leads to `/a`.
+    // A link is covered only if it lies below its own target, such as `/a/up` that leads to `/a`.
     let is_covered = named_file.as_ref().starts_with(target);
     if !is_covered {
         all.extend(client.expiring_below(named_file).await?);
@@ -56,8 +52,7 @@ async fn expiring(client: &Client, path: &TreePath, target: &TreePath) -> ExitRe
     Ok(all)
 }
 
-/// A warning for a directory, whose printed time to live may mislead: it says nothing about the directory's files.
-/// `set` is the time to live that the user has just set, if any.
+/// The time to live of a directory may mislead: it says nothing about the directory's files.
 async fn warning_if_misleading(client: &Client, path: &TreePath, set: Option<Ttl>) -> Option<String> {
     let is_to_expire = set.is_some_and(|ttl| ttl.ns > 0);
     match client.metadata(path).await.ok()?.kind() {
@@ -73,8 +68,7 @@ async fn warning_if_misleading(client: &Client, path: &TreePath, set: Option<Ttl
     }
 }
 
-/// Warns if the user has just given a file an expiry, but snapshots will keep the file beyond it. `set` is the time to
-/// live that the user has set, if any.
+/// Warns if the user has just given a file an expiry, `set`, but snapshots will keep the file beyond it.
 pub async fn warn_of_snapshots(client: &Client, path: &TreePath, set: Option<Ttl>) {
     let is_to_expire = set.is_some_and(|ttl| ttl.ns > 0);
     let follows_links = false;
@@ -106,14 +100,12 @@ fn expiring_row(file: &Expiring) -> [String; 5] {
     [
         time_of(file),
         file.seconds_left.to_string(),
-        // The expiry comes from a folder for temporary files, or was set on the file itself.
         if file.is_inside { "folder" } else { "own" }.into(),
         waits(file).into(),
         output::for_stdout(file.path.as_bytes()),
     ]
 }
 
-/// The column `WAITS`: what must happen, besides the deadline, before the file is removed.
 fn waits(file: &Expiring) -> &'static str {
     match file {
         Expiring { waits_until_empty: true, .. } => "until empty",
@@ -122,8 +114,8 @@ fn waits(file: &Expiring) -> &'static str {
     }
 }
 
-/// The time at which a file expires. `humantime` prints only years up to 9999. That is enough, because a time to live
-/// has 64 bits of nanoseconds, and so ends within 584 years.
+/// `humantime` prints only years up to 9999, but a time to live has 64 bits of nanoseconds, and so ends within 584
+/// years.
 fn time_of(file: &Expiring) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(file.unix_seconds)).to_string()
 }

@@ -1,8 +1,4 @@
 //! `keelfs verify`: reads archives as a restore would, without a cluster, and says of each whether it can be restored.
-//!
-//! An argument may also be a directory of nightly backups, a [`Series`]. An incremental backup is useful only with the
-//! backups before it, so each full backup is verified together with its increments, as a *chain*. The *members* of an
-//! archive are its names: files, directories and links.
 
 use crate::cli::args::VerifyArgs;
 use crate::cli::output::{Output, for_stdout};
@@ -50,8 +46,6 @@ fn to_json(Verdict { path, error, members, start }: &Verdict) -> Value {
     json!({ "archive": archive, "error": error, "members": members, "entry": start.as_ref().map(|start| start.entry) })
 }
 
-/// The line of text for one archive. `start` is the description with which a backup of keelfs begins, and is `None` in
-/// another program's archive. Only an incremental backup has `since`.
 fn line(Verdict { path, error, members, start }: &Verdict) -> String {
     let archive = for_stdout(path.as_os_str().as_bytes());
     match (error, start) {

@@ -6,7 +6,6 @@ use crate::cli::output::Output;
 use keelfs_machine::check::{conclusion, run, summary};
 use keelfs_machine::error::ExitResult;
 
-/// `keelfs check`
 pub async fn check(args: CheckArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
     let comparison = run(&remote, args.data, args.repair).await?;

@@ -6,7 +6,6 @@ use crate::cli::output::{Output, columns, for_stdout};
 use keelfs_machine::doctor::{Finding, Named, examine};
 use keelfs_machine::error::{ExitError, ExitResult};
 
-/// `keelfs doctor`
 pub async fn doctor(DoctorArgs { local, remote }: DoctorArgs, output: Output) -> ExitResult {
     let cluster = remote.node.is_some() || remote.dir.is_some();
     let named = Named { data: local.data.is_some(), keys: remote.tls.clone(), cluster };
@@ -23,7 +22,6 @@ pub async fn doctor(DoctorArgs { local, remote }: DoctorArgs, output: Output) ->
     }
 }
 
-/// A numbered list of what needs a change, followed by a table of the other findings.
 fn text(findings: &[Finding]) -> String {
     let mut paragraphs = Vec::new();
     let mut rows = Vec::new();

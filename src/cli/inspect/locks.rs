@@ -14,23 +14,17 @@ use keelfs_proxy::ask::{self, LockedFiles};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// How many locks are requested at a time.
 const PAGE_LOCKS: u32 = 1000;
-/// The end of a range that covers the rest of the file, however long the file gets.
 const END_OF_FILE: u64 = u64::MAX;
 
-/// The label of each session, which names its client.
 type SessionLabels = BTreeMap<SessionId, String>;
 
-/// `keelfs locks`
 pub async fn locks(args: LocksArgs, output: Output) -> ExitResult {
     let (remote, paths) = resolve::all(&args.remote, &args.path).await?;
     let tree = remote.tree().await?;
-    // Without a path in the arguments, `paths` is empty. Otherwise it has that one path, translated into the tree.
     let under = match args.path.as_ref().zip(paths.first()) {
         None => Ino::ROOT,
         Some((given, path)) => {
-            // A symbolic link has no locks, so its target is examined.
             let target = resolve::examined(&remote, given, path).await?;
             let found = tree.resolve(&target).await;
             found.map_err(|failure| ExitError::call("list the locks of", path, &failure))?.ino
@@ -42,10 +36,8 @@ pub async fn locks(args: LocksArgs, output: Output) -> ExitResult {
     })
 }
 
-/// The locked files at or below `under`, and the labels of all sessions.
 async fn fetch(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, SessionLabels), Failure> {
     let mut all = Vec::new();
-    // The files come in pages, ordered by inode number. No inode has the number 0, so the first page begins after it.
     let mut after = Ino(0);
     loop {
         let LockedFiles { files, next } = tree.ask(ask::locks(under, after, PAGE_LOCKS)).await?;
@@ -57,8 +49,7 @@ async fn fetch(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, SessionLab
     Ok((all, sessions.into_iter().map(|entry| (entry.session, entry.label)).collect()))
 }
 
-/// A file and its locks as JSON. `names` is the number of all the file's names, of which the paths may show only some.
-/// Paths that are not UTF-8 are listed in hexadecimal, because JSON has only text.
+/// `names` is the number of all the file's names, of which the paths may show only some.
 fn json_of(file: &LockedFile, clients: &SessionLabels) -> Value {
     let (text, binary): (Vec<&Bytes>, Vec<&Bytes>) =
         file.paths.iter().partition(|path| std::str::from_utf8(path).is_ok());
@@ -97,18 +88,16 @@ fn row(file: &LockedFile, LockEntry { lock, standing: status }: &LockEntry, clie
     ]
 }
 
-/// The column `FILE`: one of the file's paths, and the number of its names if it has several.
 fn name(file: &LockedFile) -> String {
     match (file.paths.first(), file.names) {
         (Some(path), ..=1) => for_stdout(path),
         (Some(path), names) => format!("{} (1 of {names} names)", for_stdout(path)),
         (None, 0) => format!("<deleted, inode {}>", file.ino.0),
-        // The file has names, but the node has sent no path, as it does for very long ones.
+        // The node sends no path that is very long.
         (None, _) => format!("<inode {}>", file.ino.0),
     }
 }
 
-/// The column `BYTES`: the first and the last locked byte, or `-` for the whole file.
 fn range(LockRange { start, end }: LockRange) -> String {
     match (start, end) {
         (0, END_OF_FILE) => "-".into(),

@@ -6,10 +6,8 @@ use crate::cli::find;
 use crate::cli::output::Output;
 use keelfs_machine::error::{ExitError, ExitResult};
 
-/// `keelfs metrics`
 pub async fn metrics(args: RemoteArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args)?;
-    // The outer error comes from the check of access to the cluster. `response` is the result of the request itself.
     let response = remote.metrics().await?;
     let metrics = response.map_err(|failure| ExitError::call("read", "the metrics of this node", &failure))?;
     output.show(&metrics, || metrics.trim_end().to_owned())

@@ -1,9 +1,4 @@
 //! `keelfs sessions`: the connected mounts and other clients, and what they hold.
-//!
-//! Each row joins three sources by the id of the session. A [`SessionEntry`] counts the files that the session holds. A
-//! [`DelegationEntry`] names the inodes that a mount with write-behind has *borrowed*: the cluster has delegated them
-//! to the mount, which may change them in its own memory. A [`ClientReport`] has the client's release, options and rate
-//! of changes.
 
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
@@ -18,12 +13,10 @@ use keelfs_proxy::{Failure, ask};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// `keelfs sessions`
 pub async fn sessions(args: RemoteArgs, output: Output) -> ExitResult {
     let tree = find::cluster(&args)?.tree().await?;
     let sessions = all_sessions(&tree).await.map_err(|failure| cannot_list("sessions", &failure))?;
     let delegations = tree.ask(ask::delegations()).await.map_err(|failure| cannot_list("sessions", &failure))?;
-    // If this request fails, the sessions are listed without the clients' releases, options and rates.
     let activity = tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default();
     let reports = clients::clients(&activity);
 
@@ -33,18 +26,15 @@ pub async fn sessions(args: RemoteArgs, output: Output) -> ExitResult {
     })
 }
 
-/// A cell of a table: the text, or a dash if there is none.
 pub fn or_dash(text: Option<String>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or("-".into())
 }
 
-/// The cells for the changes and the bytes per second. A low rate of changes gets a decimal place.
 pub fn rate_cells(ChangeRates { changes_per_second: changes, bytes_per_second: bytes }: ChangeRates) -> [String; 2] {
     let decimals = if changes > 0.0 && changes < 10.0 { 1 } else { 0 };
     [format!("{changes:.decimals$}"), size(bytes as u64)]
 }
 
-/// The error for a failure to list `what`, which is "sessions" or "locks".
 pub fn cannot_list(what: &str, failure: &Failure) -> ExitError {
     ExitError::call("list the", what, failure)
 }
@@ -67,7 +57,6 @@ fn json_of(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[Cli
     })
 }
 
-/// The table of all sessions. [`columns`] leaves out each column that has only dashes.
 fn table(sessions: &[SessionEntry], delegations: &[DelegationEntry], reports: &[ClientReport]) -> String {
     let heads = [
         "SESSION",
@@ -96,7 +85,6 @@ fn row(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[ClientR
         format!("{} ago", duration(Duration::from_secs(entry.idle_ns / 1_000_000_000))),
         count_cell(entry.locked),
         count_cell(entry.ephemeral),
-        // The deleted files are those that have lost their last name, and that the client may still have open.
         count_cell(entry.nameless),
         delegation.map_or("-".into(), borrowed_cell),
         awaited_path.map_or("-".into(), for_stdout),
@@ -108,8 +96,7 @@ fn row(entry: &SessionEntry, delegations: &[DelegationEntry], reports: &[ClientR
     ]
 }
 
-/// The cell for a delegation. A delegation may cover many inodes, but the node reports the path of only one, the
-/// oldest. The cell has that path, and the number of the other inodes.
+/// The node reports the path of only the oldest inode of a delegation.
 fn borrowed_cell(delegation: &DelegationEntry) -> String {
     match delegation.inodes {
         ..=1 => for_stdout(&delegation.path),
@@ -117,7 +104,7 @@ fn borrowed_cell(delegation: &DelegationEntry) -> String {
     }
 }
 
-/// The cell for a number of files. Nodes count them only up to a limit.
+/// Nodes count files only up to a limit.
 fn count_cell(files: u32) -> String {
     match files {
         0 => "-".into(),

@@ -1,8 +1,6 @@
-//! `keelfs mount --background`: the mount is served by a separate process, which reports its progress to this one.
+//! `keelfs mount --background`: the mount is served by a child process, `keelfs mount --tell`.
 //!
-//! That child process is `keelfs mount --tell`. It writes each [`MountProgress`] as a line of JSON to a pipe, which
-//! this process reads. So the user sees the child's warnings and errors. This process ends when the mount is ready or
-//! has failed, or when the child reports that it will keep trying in the background.
+//! The child writes each [`MountProgress`] as a line of JSON to a pipe, so that the user sees its warnings and errors.
 
 use crate::cli::args::MountArgs;
 use crate::cli::output::Output;
@@ -19,15 +17,14 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// Run this command again in a separate process. Return when its mount is ready, or when it continues to try in the
-/// background.
+/// Returns when the child's mount is ready or has failed, or when the child continues to try in the background.
 pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> ExitResult {
     let log = Log::choose(args.log.as_deref(), dir)?;
     let what = || "cannot start a keelfs process".to_string();
     let mut command = Command::new(std::env::current_exe().context(what)?);
     command.args(argv(args, dir, &log)?).current_dir("/");
-    // If the environment names a certificate directory, `argv` has passed it on as `--tls`, with an absolute path. The
-    // variable itself may have a relative path, which would be wrong in the child's working directory.
+    // The variable may have a relative path, which would be wrong in the child's working directory. `argv` has passed
+    // it on as `--tls`.
     command.env_remove(KEYS_VARIABLE).stdin(Stdio::null()).stdout(Stdio::piped());
     withhold_descriptors();
     let mut child = log.attach(&mut command)?.spawn().context(what)?;
@@ -38,19 +35,14 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Exi
         match serde_json::from_str(&line).context(what)? {
             MountProgress::Mounted => return show(args, dir, &child, &log, output),
             MountProgress::Waiting(why) => warn(&format!("{why}; trying again")),
-            // The child has not mounted yet. It keeps trying, but sends no further reports.
             MountProgress::Leaving(why) => return still_trying(dir, &why, retry, &log),
             MountProgress::Failed(why) => return Err(ExitError::new(exit_of(&mut child)?, why)),
         }
     }
-    // The pipe has closed without a result, so the child has ended unexpectedly.
     let status = child.wait().context(what)?;
     Err(ExitError::failed(format!("cannot mount at {}: its process ended ({status}); see {log}", dir.display())))
 }
 
-/// The arguments of the child. `--own-session` detaches the child from the terminal, `--tell` makes it report its
-/// progress, and `--source` is the device name that the mount gets in the table of mounts.
-///
 /// Keep the order of the first four arguments: `keelfs cluster` finds the processes of its mounts by these four and by
 /// `--cluster`.
 fn argv(args: &MountArgs, dir: &Path, log: &Log) -> ExitResult<Vec<OsString>> {
@@ -77,7 +69,6 @@ fn argv(args: &MountArgs, dir: &Path, log: &Log) -> ExitResult<Vec<OsString>> {
     Ok(argv)
 }
 
-/// Prints the result. The JSON has the mount point as the user gave it, and the text has `dir`, its absolute path.
 fn show(args: &MountArgs, dir: &Path, child: &Child, log: &Log, output: Output) -> ExitResult {
     if args.quiet {
         return Ok(());
@@ -88,8 +79,6 @@ fn show(args: &MountArgs, dir: &Path, child: &Child, log: &Log, output: Output) 
     })
 }
 
-/// Reports that the child has not mounted yet, but keeps trying. With the mount option `bg` or `nofail`, that is only a
-/// warning, and otherwise an error.
 fn still_trying(dir: &Path, why: &str, retry: &Retry, log: &Log) -> ExitResult {
     let message =
         format!("{} is not mounted yet: {why}. Mounting continues in the background; see {log}", dir.display());
@@ -102,8 +91,7 @@ fn still_trying(dir: &Path, why: &str, retry: &Retry, log: &Log) -> ExitResult {
     Err(ExitError::new(Exit::Unavailable, message))
 }
 
-/// Waits for a child that has reported a failure, and returns the exit code for this process. The three codes listed
-/// here are passed on. Any other end of the child, as by a signal, becomes the general [`Exit::Failed`].
+/// Waits for a child that has reported a failure, and returns the exit code for this process.
 fn exit_of(child: &mut Child) -> ExitResult<Exit> {
     let status = child.wait().context(|| "cannot watch the mount's process".into())?;
     let passed_on = [Exit::Usage, Exit::NotFound, Exit::Unavailable];

@@ -8,8 +8,6 @@ use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// `keelfs update`: replaces a file's content by the output of a command, and tries again if another program has
-/// changed the file meanwhile.
 pub fn update(args: UpdateArgs, output: Output) -> ExitResult {
     let UpdateArgs { file, create, rename, ttl, timeout, ignore_input, command } = args;
     let update = Update {
@@ -29,7 +27,6 @@ pub fn update(args: UpdateArgs, output: Output) -> ExitResult {
     Ok(())
 }
 
-/// `keelfs sync`
 pub fn sync(SyncArgs { paths }: SyncArgs, output: Output) -> ExitResult {
     for path in &paths {
         files::sync::sync(path)?;
@@ -40,7 +37,6 @@ pub fn sync(SyncArgs { paths }: SyncArgs, output: Output) -> ExitResult {
     Ok(())
 }
 
-/// Adds the field `path` to a JSON object.
 fn with_path(path: &Path, object: Value) -> Value {
     with_bytes("path", path.as_os_str().as_bytes(), object)
 }

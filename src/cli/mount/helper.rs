@@ -18,23 +18,19 @@ use std::process::ExitCode;
 const NAMES: [&str; 2] = ["mount.keelfs", "mount.fuse.keelfs"];
 const USAGE: &str = "usage: mount.keelfs HOST[:PORT][,…]:/[DIR] DIRECTORY [-sfnv] [-N NAMESPACE] [-o OPTIONS]";
 
-/// The exit code of mount(8) for an invalid command line.
 const WRONG_USAGE: u8 = 1;
-/// The exit code of mount(8) for a mount that has failed.
 const FAILED: u8 = 32;
 
 /// Parse a command line of mount(8) or mount.fuse. `None`: it is an ordinary `keelfs` command line.
 pub fn parse(argv: &[OsString]) -> Option<ExitResult<MountArgs>> {
     let (name, rest) = argv.split_first()?;
     let name = Path::new(name).file_name()?;
-    // mount(8) calls this program by one of `NAMES`. mount.fuse calls it `keelfs`, but its first argument is then a
-    // source such as `host:/dir`, where an ordinary command line has a subcommand or a flag.
+    // mount.fuse calls this program `keelfs`, with a source such as `host:/dir` in place of a subcommand.
     let is_source = |arg: &OsString| arg.to_str().is_some_and(|arg| !arg.starts_with('-') && arg.contains(":/"));
     let is_helper = NAMES.iter().any(|helper| name == *helper) || rest.first().is_some_and(is_source);
     is_helper.then(|| arguments(rest))
 }
 
-/// Mounts with the result of [`parse`], or prints its error. Returns an exit code of mount(8).
 pub fn run(args: ExitResult<MountArgs>) -> ExitCode {
     let output = Output { json: false };
     let mounted = args.and_then(|args| super::mount(args, output));
@@ -48,15 +44,12 @@ pub fn run(args: ExitResult<MountArgs>) -> ExitCode {
     }
 }
 
-/// The words of a helper's command line, sorted by their kind.
 #[derive(Default)]
 struct HelperLine<'a> {
     operands: Vec<&'a OsString>,
     /// The letters of the flags without a value.
     flags: String,
-    /// The values of `-o`.
     options: Vec<String>,
-    /// The value of `-N`.
     namespace: Option<String>,
 }
 
@@ -70,8 +63,7 @@ fn split(argv: &[OsString]) -> ExitResult<HelperLine<'_>> {
             line.operands.push(arg);
             continue;
         };
-        // One argument may combine several flags. The first letter that takes a value is the last flag. Its value is
-        // the rest of this argument, as in `-oro`, or else the next argument, as in `-no ro`.
+        // The first letter that takes a value is the last flag of an argument, as in `-oro` or `-no ro`.
         let flags_end = letters.find(['o', 'N', 't', 'O']).unwrap_or(letters.len());
         let (flags, with_value) = letters.split_at(flags_end);
         line.flags.push_str(flags);
@@ -91,10 +83,8 @@ fn split(argv: &[OsString]) -> ExitResult<HelperLine<'_>> {
     Ok(line)
 }
 
-/// Translates a helper's command line into the arguments of `keelfs mount`.
 fn arguments(argv: &[OsString]) -> ExitResult<MountArgs> {
     let HelperLine { operands, flags, mut options, namespace } = split(argv)?;
-    // -s: ignore unknown options. -f: do everything except mount. -v: print the result. -r: mount read-only.
     // -n (leave /etc/mtab alone) and -w (mount for writing) are accepted, and have no effect.
     if let Some(unknown) = flags.chars().find(|flag| !"sfnvwr".contains(*flag)) {
         return Err(ExitError::usage(format!("-{unknown} is unknown; {USAGE}")));
@@ -120,9 +110,8 @@ fn arguments(argv: &[OsString]) -> ExitResult<MountArgs> {
     })
 }
 
-/// The nodes and the directory that the source of a mount names.
 fn export(source: &str, options: &[String]) -> ExitResult<Export> {
-    // `-o remount` changes an existing mount, and needs no nodes. Its source may be any name, so it is not parsed.
+    // `-o remount` needs no nodes, and its source may be any name.
     if options.iter().any(|option| option == REMOUNT) {
         return Ok(Export::default());
     }

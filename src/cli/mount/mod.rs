@@ -1,11 +1,7 @@
 //! `keelfs mount`, `keelfs umount` and `keelfs remount`.
 //!
-//! `keelfs mount` checks the options, prepares the mount point, and then serves the mount until it is unmounted. With
-//! `--background` it starts a second process to serve the mount ([`background`]). That process runs this code too, and
-//! skips what the first has done. mount(8) gets here through [`helper`].
-//!
-//! The directory under a mount is on the local disk, and programs that write there while nothing is mounted would lose
-//! sight of their files. So keelfs *closes* that directory: it removes the permissions, and makes it immutable.
+//! With `--background`, a second process serves the mount. That process runs this code too, and skips what the first
+//! has done.
 //!
 //! When keelfs itself starts a mount's process, it passes hidden flags:
 //!
@@ -38,13 +34,10 @@ use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
 
-/// The mount option that changes an existing mount.
 const REMOUNT: &str = "remount";
 
-/// `keelfs mount`
 pub fn mount(mut args: MountArgs, output: Output) -> ExitResult {
-    // Use this machine's certificate by default. But if keelfs itself has started this process, the parent has already
-    // chosen, and no certificate among the arguments means that there is none.
+    // If keelfs itself has started this process, the parent has already chosen the certificate, or none.
     let is_started_by_keelfs = args.own_session;
     if args.keys_directory().is_none() && !is_started_by_keelfs {
         args.tls = find::keys_for(&args.export.nodes);
@@ -53,7 +46,6 @@ pub fn mount(mut args: MountArgs, output: Output) -> ExitResult {
     if let Err(error) = &mounted {
         Parent::new(args.tell).failed(error);
     }
-    // The mount has ended or failed. Leave no empty log file behind.
     if let Some(log) = &args.log_to {
         system_log::remove_if_empty(log);
     }
@@ -66,8 +58,6 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
         detach_from_terminal()?;
     }
 
-    // `namespace.run` executes a step in the mount namespace that `--namespace` names. Entering the namespace can fail,
-    // and so can the step, which is why there are two results to check.
     let what = || "cannot mount in another namespace".to_string();
     let namespace = Namespace::named(args.namespace.as_deref()).context(what)?;
     let dir = namespace.run(|| points::absolute(&args.dir)).context(what)??;
@@ -77,21 +67,19 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
     let mut options = MountOptions { source: args.mount_source(), ..defaults() };
     apply_options(&mut options, args)?;
 
-    // `prepare` checks the mount point, and removes a dead mount from it. That is skipped in another namespace, and
-    // with --tell, where the parent process has already done it.
+    // With --tell, the parent process has already prepared the mount point.
     let should_prepare = namespace.is_ours() && !args.tell;
     // The local directory that the mount will hide. `None`: not prepared here, or it belongs to an automounter.
     let point = if should_prepare { points::prepare(&dir)? } else { None };
     if let Some(point) = &point {
-        // Warn if the mount will hide local files. With --at-once, the node has already logged this warning.
+        // With --at-once, the node has already logged this warning.
         if !args.at_once
             && let Some(hidden) = hidden_by_mount(&dir)
         {
             warn(&hidden);
         }
         // At boot, the mount may wait long for the cluster, while services already start and write to the local
-        // directory. So close that directory before the wait. Only root does that, because other users cannot mount on
-        // a closed directory. `mount -f` (`fake`) mounts nothing, and so closes nothing.
+        // directory. Only root closes that directory, because other users cannot mount on a closed one.
         let mounts_at_boot = options.retry.at_boot && !args.fake;
         if mounts_at_boot && rustix::process::geteuid().is_root() {
             point.close();
@@ -101,7 +89,6 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
     drop(namespace);
 
     if args.fake {
-        // `mount -f` only checks that the cluster could be mounted.
         block_on(serving::probe(&request(args), &dir, &options))
     } else if args.background {
         background::start(args, &dir, &options.retry, output)
@@ -135,30 +122,25 @@ fn change_flags(args: &MountArgs, dir: &Path) -> ExitResult {
     keelfs_fuse::remount(dir, &options).context(what)
 }
 
-/// `keelfs umount`
 pub fn umount(args: UmountArgs, output: Output) -> ExitResult {
     let dir = points::absolute(&args.dir)?;
-    // Normally, the local directory is opened to programs again. But if this machine mounts there at boot, programs
-    // expect the tree at that path: a container engine, for example, would create its volumes on the local disk. So
-    // such a directory stays closed, unless the user gives --unlock.
+    // If this machine mounts there at boot, programs expect the tree at that path: a container engine, for example,
+    // would create its volumes on the local disk.
     let stays_closed = !args.unlock && points::is_permanent(&dir);
     let afterwards = if stays_closed { points::Afterwards::Unchanged } else { points::Afterwards::Open };
     points::sync_and_release(&dir, args.lazy, afterwards)?;
     if output.json { output.show(&json!({ "unmounted": dir.to_string_lossy() }), String::new) } else { Ok(()) }
 }
 
-/// Applies the arguments of `-o` to `options`. `tls=DIR` is left out: it names the certificate directory, which
-/// [`MountArgs::keys_directory`] reads instead.
+/// `tls=DIR` is left to [`MountArgs::keys_directory`].
 fn apply_options(options: &mut MountOptions, args: &MountArgs) -> ExitResult {
-    // The parser of the command line has split the options at every comma, even inside quotes. So join them, and split
-    // them again with respect for quotes.
+    // The parser of the command line has split the options at every comma, even inside quotes.
     let mut argv = keelfs_fuse::split(&args.options.join(","));
     argv.retain(|arg| !arg.starts_with(TLS_OPTION));
     let applied = if args.sloppy { options.take_known(&argv) } else { options.take(&argv) };
     applied.map_err(bad_option)
 }
 
-/// `keelfs remount`
 pub async fn remount(force: bool, timeout: Duration, output: Output) -> ExitResult {
     if !rustix::process::geteuid().is_root() {
         return Err(ExitError::failed("only root can remount: use sudo"));

@@ -1,5 +1,4 @@
 //! `keelfs generate DIR`: writes the man pages, the shell completions and the default settings for the keelfs package.
-//! All are generated from the definition of the command line, as `--help` is, and so cannot differ from `--help`.
 
 use crate::cli::args::CommandLine;
 use crate::cli::config;
@@ -20,7 +19,7 @@ pub fn generate(dir: &Path) -> ExitResult {
         clap_complete::generate_to(shell, &mut CommandLine::command(), NAME, dir).context(what)?;
     }
 
-    // DIR may already have a `keelfs.toml` that the user has edited, which must not be overwritten.
+    // The user may have edited this file.
     let mut settings_file = dir.join("keelfs.toml");
     let template = config::template();
     if std::fs::read(&settings_file).is_ok_and(|old| old != template.as_bytes()) {
@@ -36,7 +35,6 @@ pub fn generate(dir: &Path) -> ExitResult {
     write_pages(&command, dir).context(what)
 }
 
-/// Writes the man page of a command, and of each of its subcommands.
 fn write_pages(command: &Command, dir: &Path) -> std::io::Result<()> {
     for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
         write_pages(subcommand, dir)?;
@@ -58,9 +56,8 @@ fn write_pages(command: &Command, dir: &Path) -> std::io::Result<()> {
     std::fs::write(dir.join(man.get_filename()), page)
 }
 
-/// Formats the text that `--help` shows after the options. Its indented lines are commands or tables, and must keep
-/// their line breaks. In roff, the language of man pages, `.nf` stops the joining of lines, `.fi` resumes it, and `.PP`
-/// begins a paragraph.
+/// The indented lines of `notes` are commands or tables, and must keep their line breaks. In roff, `.nf` stops the
+/// joining of lines, and `.fi` resumes it.
 fn notes_section(notes: &str) -> Roff {
     let mut page = Roff::new();
     page.control("SH", ["NOTES"]);

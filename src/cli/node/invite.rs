@@ -1,8 +1,6 @@
 //! `keelfs invite`: prints an invitation for one more machine, and lists and revokes the certificates of the cluster.
 //!
-//! An invitation contains a new certificate, which the cluster's CA signs. So creating and revoking need the CA's
-//! directory. `--list` does not, because the nodes keep the *ledger*: the record of which certificates were issued,
-//! used and revoked.
+//! Creating and revoking need the CA's directory. `--list` does not, because the nodes keep the ledger.
 
 use super::keys::scope;
 use crate::cli::args::{InviteArgs, RemoteArgs};
@@ -63,7 +61,6 @@ async fn revoke_named(authority: &Authority<'_>, name: &str, remote: &RemoteArgs
     })
 }
 
-/// A row of `invite --list`.
 #[derive(Serialize)]
 struct CertificateRow {
     name: String,
@@ -71,7 +68,7 @@ struct CertificateRow {
     path: String,
     read_only: bool,
     revoked: bool,
-    /// When the certificate was issued, in the form of RFC 3339 like `expires`.
+    /// When the certificate was issued.
     invited: String,
     expires: String,
     /// Whether the certificate was ever used. `None`: no use is recorded, but there may have been one, because nodes of
@@ -82,9 +79,7 @@ struct CertificateRow {
 }
 
 async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) -> ExitResult {
-    // Ask the nodes for their copies of the ledger. The registry has the merged ledger, and the outcome for each node.
-    // The CA's directory has a copy of the ledger too. If this machine has that directory, its copy is merged in, or is
-    // shown alone if the cluster cannot be asked.
+    // The CA's directory has a copy of the ledger too.
     let of_cluster = async { Registry::of_cluster(&find::cluster(remote)?, authority).await };
     let registry = match of_cluster.await {
         Err(why) if authority.exists() => {
@@ -93,7 +88,7 @@ async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) ->
         }
         registry => registry?,
     };
-    // Warn of each node that responds, but does not give its copy of the ledger. A node that is down gets no warning.
+    // A node that is down gets no warning.
     for node in &registry.nodes {
         if let Err(why @ GossipError::Failed(_)) = &node.contact {
             warn(&format!("{} does not list certificates: {why}", node.name));
@@ -116,7 +111,6 @@ async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) ->
 impl CertificateRow {
     fn of(ledger: &Ledger, Invited { invitation, subject, expires }: &Invited) -> CertificateRow {
         let time = |time: SystemTime| humantime::format_rfc3339_seconds(time.max(SystemTime::UNIX_EPOCH)).to_string();
-        // The ledger pairs the address of each node with the serial numbers of the certificates that it has run with.
         let uses_by_nodes = ledger.keys_of_nodes().filter(|(serial, _)| *serial == subject.serial);
         let node_addresses = uses_by_nodes.filter_map(|(_, address)| address.parse::<NodeAddress>().ok());
         let is_used = ledger.is_used(&subject.serial);
@@ -129,7 +123,6 @@ impl CertificateRow {
             // All certificates are valid for the same time, so the expiry tells when this one was issued.
             invited: time(*expires - CERTIFICATE_TIME),
             expires: time(*expires),
-            // `is_tracked`: the nodes have recorded all uses since the certificate was issued.
             used: if is_used || invitation.is_tracked { Some(is_used) } else { None },
             nodes: node_addresses.map(|address| address.short()).collect(),
         }
@@ -147,7 +140,6 @@ impl CertificateRow {
             Some(true) if self.nodes.is_empty() => "yes".into(),
             Some(true) => format!("by {}", self.nodes.join(", ")),
         };
-        // In RFC 3339, a `T` separates the date from the time of day.
         let date = |time: &str| time.split('T').next().unwrap_or_default().into();
         let text = |text: &str| for_stdout(text.as_bytes());
         [

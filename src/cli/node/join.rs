@@ -1,5 +1,4 @@
-//! `keelfs join`: makes this machine a new node of a running cluster. It creates the node's data directory, and tells
-//! the user how to start the node.
+//! `keelfs join`: creates the data directory of a new node of a running cluster.
 
 use crate::cli::args::JoinArgs;
 use crate::cli::find;
@@ -12,10 +11,8 @@ use keelfs_net::NodeId;
 use keelfs_raft::{NodeKind, TargetRole};
 use serde_json::json;
 
-/// `keelfs join`
 pub async fn join(args: JoinArgs, output: Output) -> ExitResult {
     let local = find::node(&args.new.local)?;
-    // Connect with the certificate of this machine's node, unless the user gives another one.
     let remote = find::cluster_with_own_keys(&args.remote, &local)?;
     let JoinArgs { new, address, as_node, learner, witness, .. } = args;
     let (becomes, outlook) = if learner {
@@ -24,7 +21,7 @@ pub async fn join(args: JoinArgs, output: Output) -> ExitResult {
         (TargetRole::Voter, "it becomes a voter when it has caught up")
     };
     let id = match as_node {
-        // With `--as`, `keelfs member add` has already made this node a member. Only its data directory is missing.
+        // With `--as`, `keelfs member add` has already made this node a member.
         Some(node) => {
             init_reserved(&remote, &local.data, node).await?;
             node
@@ -34,7 +31,6 @@ pub async fn join(args: JoinArgs, output: Output) -> ExitResult {
                 Some(address) => address,
                 None => local.address()?,
             };
-            // `keelfs join` only adds a node, and replaces no member.
             let replaced_node = None;
             check_new_address(&remote, &node_address, replaced_node).await?;
             let role = NewRole { becomes, kind: witness.then_some(NodeKind::Witness) };
@@ -51,7 +47,6 @@ pub async fn show_new_node(remote: &Remote, local: &Local, node: NodeId, output:
     let data = &local.data;
     let start = local.start_command();
     let shown = data.display();
-    // If the cluster uses TLS and no settings name a certificate, the command to start the node needs the flag.
     let keys = if remote.has_keys() && local.needs_tls_flag() { " --tls DIR (of its own certificate)" } else { "" };
     output.show(&json!({ "data": data.to_string_lossy(), "cluster": cluster, "id": node }), || {
         format!("{shown} is node {node} of cluster {cluster}. Start it with: {start}{keys}; {outlook}")

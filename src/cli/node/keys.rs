@@ -34,7 +34,6 @@ pub fn run(subcommand: KeysCommand, output: Output) -> ExitResult {
     }
 }
 
-/// `keelfs keys create`
 fn create(dir: &Path, output: Output) -> ExitResult {
     create_authority(dir)?;
     output.show(&json!({ "authority": dir.to_string_lossy() }), || {
@@ -46,7 +45,6 @@ fn create(dir: &Path, output: Output) -> ExitResult {
     })
 }
 
-/// `keelfs keys node` and `keelfs keys client`
 fn issue_certificate(args: &IssueArgs, role: Role, scope: Option<Limit>, output: Output) -> ExitResult {
     let IssueArgs { authority, dir, name } = args;
     match &scope {
@@ -77,13 +75,11 @@ fn record_certificate(authority: &Path, name: &str, dir: &Path) {
         Ok(certificate) => certificate,
         Err(why) => return warn(&format!("{why}; only `keelfs keys revoke` can revoke it")),
     };
-    // The nodes keep a ledger of certificates. A certificate that is announced to them can be revoked by its name even
-    // if this machine is lost. `AUTHORITY` is the CA that `keelfs setup` has made for this machine's cluster. Any other
-    // CA may belong to another cluster, so its certificates are not announced.
+    // An announced certificate can be revoked by its name even if this machine is lost. But any other CA than that of
+    // `keelfs setup` may belong to another cluster.
     if !is_same(authority, Path::new(AUTHORITY)) {
         return;
     }
-    // The settings that the installed package keeps on this machine say how to reach its cluster.
     let installed = find::node_of_package();
     let announced = installed.and_then(|installed| block_on(announce(&installed, name, &certificate)));
     if let Err(why) = announced {
@@ -93,18 +89,14 @@ fn record_certificate(authority: &Path, name: &str, dir: &Path) {
     }
 }
 
-/// The default name of a certificate: the last component of its directory's path, if that is a valid name.
 fn name_of(dir: &Path) -> String {
     let last = dir.canonicalize().ok().and_then(|dir| Some(dir.file_name()?.to_string_lossy().into_owned()));
     last.and_then(|last| key_name(&last).ok()).unwrap_or("unnamed".into())
 }
 
-/// The scope that `--path` and `--read-only` give a client's certificate. A [`Limit`] is such a scope: the only
-/// directory that the client sees, and whether the client may only read. `None`: the client may use everything.
+/// The scope that `--path` and `--read-only` give a client's certificate. `None`: the client may use everything.
 pub fn scope(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limit>> {
-    // `--path` is a path in the tree, such as `/app`. Warn if it looks like a local path through a mount, such as
-    // `/srv/shared/app`. That is no error, because a directory with that path in the tree may be created later.
-    // `meant` is the path in the tree to which the argument leads if it is read as a local path.
+    // A path that looks like a local one is no error, because the tree may get a directory with that path later.
     if let Some(path) = path
         && let Some(meant) = MountedPath::if_known(path.as_ref()).and_then(|mounted| mounted.whole())
         && meant != *path
@@ -121,7 +113,6 @@ pub fn scope(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limi
     Ok(is_restricted.then_some(Limit { path, read_only }))
 }
 
-/// `keelfs keys revoke`
 fn revoke_certificates(authority: &Path, keys: &[PathBuf], output: Output) -> ExitResult {
     let (list, count) = revoke(authority, keys)?;
     output.show(&json!({ "list": list.to_string_lossy(), "revoked": count }), || how_to_install(&list, count))

@@ -1,8 +1,7 @@
 //! `keelfs log`: prints the log of a stopped node, to analyse past events.
 //!
-//! Each entry is one line. As text, a line has the entry's index, the term and the leader as `TERM.NODE`, the content,
-//! and the length of the body as `+BYTES`. The content of a command begins with `SESSION.SEQUENCE`. With `--body N`,
-//! the first N bytes of the body follow.
+//! As text, a line has the entry's index, the term and the leader as `TERM.NODE`, the content, and the length of the
+//! body as `+BYTES`. The content of a command begins with `SESSION.SEQUENCE`.
 
 use crate::cli::args::LogArgs;
 use crate::cli::output::Output;
@@ -17,12 +16,10 @@ use keelfs_raft::{Recorded, recorded};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// How much of the log is read at a time, in bytes.
 const PIECE_BYTES: usize = 8 << 20;
-/// Fields of commands that hold bytes. They are printed as text, and bytes that are not printable as escapes.
+/// Fields of commands that hold bytes. JSON would have them as arrays of numbers, so they are printed as text.
 const BYTES_FIELDS: [&str; 5] = ["name", "schedule", "target", "value", "acl"];
 
-/// `keelfs log`
 pub fn log(args: LogArgs, output: Output) -> ExitResult {
     let directory = DataDirectory::open(&args.data)?;
     let _locked = DirectoryLock::acquire_shared(&directory.path)?;
@@ -31,7 +28,6 @@ pub fn log(args: LogArgs, output: Output) -> ExitResult {
     // The entries have the names, attributes and contents of all users' files.
     make_private()?;
 
-    // Print the entries that the log has and the arguments ask for. `end` is the first index after them.
     let log_start = log.state().last_purged.map_or(0, |purged| purged.index + 1);
     let log_end = log.state().last.map_or(0, |last| last.index + 1);
     let end = log_end.min(args.to.map_or(u64::MAX, |to| to.saturating_add(1)));
@@ -54,13 +50,12 @@ pub fn log(args: LogArgs, output: Output) -> ExitResult {
 /// Open the log as a start of the node would, but without changing a byte of it.
 pub fn open(directory: &DataDirectory) -> ExitResult<Log> {
     let disk = ReadOnlyDisk::open(&directory.log()).context(|| format!("cannot read {}", directory.log().display()))?;
-    // Nothing is appended here, so the log needs neither a cache of recent entries nor a running writer. With `Pumped`,
-    // the log starts no thread for its writer.
+    // Nothing is appended here, so the log needs neither a cache nor a thread for its writer.
     let options = Options { threading: Threading::Pumped, cache_bytes: 0, ..Options::default() };
     Ok(Log::open_on(Arc::new(disk), options)?)
 }
 
-/// One entry as a line of text or JSON. `committed` is the highest index that the node knew to be committed.
+/// `committed` is the highest index that the node knew to be committed.
 fn line(entry: &Entry, committed: Option<u64>, args: &LogArgs, output: Output) -> ExitResult<String> {
     let id = entry.id;
     let recorded = recorded(&entry.command).context(|| format!("cannot read entry {}", id.index))?;
@@ -81,8 +76,6 @@ fn line(entry: &Entry, committed: Option<u64>, args: &LogArgs, output: Output) -
     Ok(format!("{object}\n"))
 }
 
-/// The length of a body in bytes, and its first `bytes_shown` bytes in hexadecimal. If the entry was read without its
-/// body, as it is without `--body`, only the length is known.
 fn length_and_hex(body: &Body, bytes_shown: u64) -> (usize, String) {
     match body {
         Body::Absent(length) => (*length as usize, String::new()),
@@ -93,7 +86,6 @@ fn length_and_hex(body: &Body, bytes_shown: u64) -> (usize, String) {
     }
 }
 
-/// The content of an entry as text. A blank entry is the first one of a new leader.
 fn text(recorded: &Recorded) -> String {
     match recorded {
         Recorded::Blank => "blank".into(),
@@ -105,7 +97,6 @@ fn text(recorded: &Recorded) -> String {
     }
 }
 
-/// Adds the content of an entry to its JSON object.
 fn add_content(object: &mut Value, recorded: &Recorded) -> serde_json::Result<()> {
     match recorded {
         Recorded::Blank => object["kind"] = "blank".into(),
@@ -127,8 +118,7 @@ fn add_content(object: &mut Value, recorded: &Recorded) -> serde_json::Result<()
             object["command"] = command.unwrap_or_else(|_| format!("{:?}", request.command).into());
             bytes_to_text(&mut object["command"]);
             if let Command::Queued(Queued { step: QueuedStep::Changes(changes), .. }) = &request.command {
-                // A mount with write-behind sends many commands inside one `Queued`. `Change` serializes each inner
-                // command as an encoded byte string, which nobody could read. Replace it by the command's own JSON.
+                // `Change` serializes each inner command as an encoded byte string, which nobody could read.
                 for (at, change) in changes.iter().enumerate() {
                     let shown = &mut object["command"]["Queued"]["step"]["Changes"][at]["command"];
                     *shown = serde_json::to_value(&change.command)?;
@@ -140,7 +130,6 @@ fn add_content(object: &mut Value, recorded: &Recorded) -> serde_json::Result<()
     Ok(())
 }
 
-/// Turns the [`BYTES_FIELDS`] of nested objects into text. JSON has them as arrays of numbers.
 fn bytes_to_text(value: &mut Value) {
     let Value::Object(fields) = value else { return };
     for (field, value) in fields {

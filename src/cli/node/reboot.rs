@@ -1,5 +1,4 @@
-//! `keelfs reboot`: reboots this machine in its *turn*: when no other machine is stopping its node, and the cluster
-//! keeps its majority without this one. [`reboot::run`] does the work.
+//! `keelfs reboot`: reboots this machine in its turn.
 
 use crate::cli::output::Output;
 use keelfs_machine::error::{ExitError, ExitResult};
@@ -11,8 +10,7 @@ pub async fn reboot(limit: Duration, output: Output) -> ExitResult {
     if !rustix::process::geteuid().is_root() {
         return Err(ExitError::failed("only root can reboot: use sudo"));
     }
-    // Errors in printing are ignored. The terminal may be gone, and this process must still keep the turn until the
-    // shutdown has begun.
+    // The terminal may be gone, and this process must still keep the turn until the shutdown has begun.
     let show_step = |step: &str| _ = output.print_text(step);
     let show_ordered = || _ = output.show(&json!({ "rebooting": true }), || "this machine reboots".into());
     reboot::run(limit, &show_step, show_ordered).await

@@ -1,8 +1,6 @@
 //! `keelfs recover`: a new cluster from one node, when a majority of the old one is lost for good.
 //!
-//! For example, two of three machines are destroyed. The third can never commit again, not even the removal of the
-//! other two. So this subcommand gives the stopped node a new cluster id, and makes it the only member. Changes that
-//! only the lost nodes had are gone.
+//! The stopped node gets a new cluster id, and becomes the only member. Changes that only the lost nodes had are gone.
 //!
 //! The old and the new cluster must never both accept changes. So the subcommand refuses if a majority of the old
 //! cluster still responds, and nodes of the old cluster stop when they reach the new one.
@@ -35,12 +33,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     let local = find::node(&args.local)?;
     let data = local.data.display();
-    // A missing data directory gets the advice of `no_data`. But a directory that this user may not read also seems to
-    // be missing. That case keeps the error of `open_node`, which advises sudo.
+    // A directory that this user may not read also seems to be missing. That case keeps the error that advises sudo.
     let is_missing = !DataDirectory::exists(&local.data) && local.check_access().is_ok();
     let mut directory =
         local.open_node().map_err(|why| if is_missing { no_data(&local.data, why.exit) } else { why })?;
-    // A node that was removed from its cluster cannot be recovered.
     directory.check_member()?;
     if witness::is_marked(&directory.path) {
         return Err(ExitError::failed(format!(
@@ -49,7 +45,6 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
         )));
     }
 
-    // Examine the log without changing it. A dry run never writes, so it may share the directory with other readers.
     let acquire_lock = if args.dry_run { DirectoryLock::acquire_shared } else { DirectoryLock::acquire };
     let _locked = acquire_lock(&directory.path)?;
     let read_only_log = open(&directory)?;
@@ -60,8 +55,6 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
         return report(&directory, &log_end, lost.as_ref(), output);
     }
 
-    // The certificate directory comes from `--tls`, or else from `KEELFS_TLS`, or else from the node's settings.
-    // `local.keys` returns `None` if the variable is to be used, and `keys_directory` then reads the variable.
     let keys_of_flag_or_settings = local.keys(args.tls.as_deref());
     let keys = keelfs_client::keys_directory(keys_of_flag_or_settings.as_deref())?;
     check_other_nodes(&directory, &log_end, keelfs_client::load_keys(keys.as_deref())?).await?;
@@ -109,13 +102,12 @@ fn confirm_recovery(data: &Path) -> ExitResult {
     match confirm(question)? {
         Some(true) => Ok(()),
         Some(false) => Err(ExitError::failed(format!("{data} was not changed"))),
-        // There is no terminal to ask.
         None => Err(ExitError::usage(format!("this creates a new cluster from {data}: confirm with --yes"))),
     }
 }
 
-/// Finds the files whose data this node lacks, and warns of them. `None`: the search has failed. That does not fail the
-/// subcommand, because a dry run must still show how recent the log is.
+/// `None`: the search has failed. That does not fail the subcommand, because a dry run must still show how recent the
+/// log is.
 fn find_lost_data(log: Log) -> Option<LostData> {
     let lost = match LostData::find(&log) {
         Ok(lost) => lost,
@@ -141,13 +133,11 @@ fn paths_as_json(lost: &LostData) -> Value {
     lost.paths.iter().map(|path| with_bytes("path", path, json!({}))).collect()
 }
 
-/// The command with which the user should start the recovered node. `keys` is the node's certificate directory.
 fn start_command(local: &Local, keys: Option<&Path>) -> String {
     match (local.settings_of_service(), keys) {
-        // `keelfs setup` is best, because it starts the service and waits for the mount. But it works only if the node
-        // uses the settings file of the installed package, and that file names a certificate.
+        // `keelfs setup` is best, because it starts the service and waits for the mount. But it needs the package's
+        // settings, with a certificate.
         (Some(settings), _) if settings.tls.is_some() => "keelfs setup".into(),
-        // The node has a certificate that no settings file names, so the command must name it.
         (_, Some(keys)) if local.needs_tls_flag() => format!("{} --tls {}", local.start_command(), shell_word(keys)),
         _ => local.start_command(),
     }
@@ -156,15 +146,13 @@ fn start_command(local: &Local, keys: Option<&Path>) -> String {
 /// Fails if the other nodes show that this one is the wrong one to recover from, or that no recovery is needed.
 async fn check_other_nodes(directory: &DataDirectory, log_end: &LogEnd, keys: Option<Keys>) -> ExitResult {
     let others = other_members(directory);
-    // The host names of lost machines may no longer exist, and are left out. The lookup fails only if no name is left,
-    // and then there is no node to ask.
+    // The host names of lost machines may no longer exist. The lookup fails only if no name is left.
     let Ok(addresses) = others.resolve_blocking() else { return Ok(()) };
     if addresses.is_empty() {
         return Ok(());
     }
 
-    // Somebody may have recovered the cluster on another machine, whose node then has a new cluster id. To notice that,
-    // connect with the nil id, which accepts nodes of any cluster.
+    // Somebody may have recovered the cluster on another machine, whose node then has a new cluster id.
     let any_cluster = Remote::to(addresses.clone(), Uuid::nil(), keys.clone(), RESPONSE_TIMEOUT)?;
     let statuses = addresses.iter().map(|address| any_cluster.status_of(*address, Instant::now() + RESPONSE_TIMEOUT));
     let running: Vec<NodeStatus> = join_all(statuses).await.into_iter().flatten().collect();
@@ -179,15 +167,12 @@ async fn check_other_nodes(directory: &DataDirectory, log_end: &LogEnd, keys: Op
     let old_cluster = Remote::to(addresses, directory.cluster, keys, 2 * MAJORITY_TIMEOUT)?;
     check_majority_is_lost(directory, old_cluster).await?;
 
-    // The *survivors* are the old cluster's running nodes. They have no majority, but may still forbid the recovery:
-    // * A data node is the better one to recover from if its data is newer.
-    // * A witness is never better, because it lacks the contents of files. But its vote may give the old cluster a
-    //   majority once this node runs again, and then no recovery is needed.
+    // The old cluster's running nodes may still forbid the recovery. A data node may have newer data. A witness is
+    // never the better one to recover from, but its vote may give the old cluster a majority once this node runs again.
     let survivors: Vec<_> = running.iter().filter(|other| other.cluster == directory.cluster).collect();
     let is_majority_with_this_node = survivors.len() + 1 > directory.members.len() / 2;
     for survivor in survivors {
         let NodeStatus { node, address, .. } = survivor;
-        // A node's metrics say whether it is a witness. A node that sends none is treated as a data node.
         let metrics = any_cluster.client().metrics_of(*node, *address, Instant::now() + RESPONSE_TIMEOUT).await;
         let is_known_witness = metrics.is_some_and(|metrics| is_witness(&metrics, *node));
         if !is_known_witness {
@@ -204,7 +189,6 @@ async fn check_other_nodes(directory: &DataDirectory, log_end: &LogEnd, keys: Op
     Ok(())
 }
 
-/// Fails if a majority of the old cluster still responds.
 async fn check_majority_is_lost(directory: &DataDirectory, remote: Remote) -> ExitResult {
     match remote.check_access().await {
         // No node responds, so the majority is lost. Other errors, such as a refused certificate, prove nothing.
@@ -222,9 +206,8 @@ async fn check_majority_is_lost(directory: &DataDirectory, remote: Remote) -> Ex
     }
 }
 
-/// Fails if a running node has a longer log than this node, and otherwise warns that it runs. A longer log need not be
-/// newer: that depends on the term of its last entry, which a running node does not report. So the error advises a dry
-/// run on that node.
+/// A longer log need not be newer: that depends on the term of its last entry, which a running node does not report. So
+/// the error advises a dry run on that node.
 fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_end: &LogEnd) -> ExitResult {
     let own = log_end.last.index;
     // `last_log` is from openraft's metrics, and `applied` from the node's state, so either may be the more recent one.
@@ -241,7 +224,6 @@ fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_en
     Ok(())
 }
 
-/// Prints the result of a dry run.
 fn report(directory: &DataDirectory, log_end: &LogEnd, lost: Option<&LostData>, output: Output) -> ExitResult {
     let value = json!({
         "node": directory.node, "cluster": directory.cluster, "members": directory.members.len(),
@@ -258,7 +240,6 @@ fn text(directory: &DataDirectory, log_end: &LogEnd) -> String {
     format!("node {node} of {members}: term {}, entry {}{changed}", log_end.last.term, log_end.last.index)
 }
 
-/// The time of the last change in the log, in the form of RFC 3339.
 fn time_of_last_change(log_end: &LogEnd) -> Option<String> {
     // RFC 3339 has no years after 9999, and formatting a later time fails.
     const START_OF_YEAR_10000: u64 = 253_402_300_800;

@@ -26,8 +26,8 @@ pub fn reload(ReloadArgs { pid, config }: ReloadArgs, output: Output) -> ExitRes
     // and fails for the same reasons.
     let settings = config::load(&config)?;
     let keys = settings.tls.as_deref().map(Keys::load).transpose()?;
-    // A node also refuses the certificate of a client, so check that if a node was signalled. `pid` always names a
-    // node, because the argument is meant for the node's systemd unit.
+    // A node also refuses the certificate of a client. `pid` always names a node, because the argument is meant for the
+    // node's systemd unit.
     let has_node = pid.is_some() || DataDirectory::exists(&settings.data);
     if has_node {
         check_keys(keys.as_ref())?;

@@ -18,13 +18,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use uuid::Uuid;
 
-/// The file in the node's data directory to which the node's mount logs. If the node logs to systemd's journal, the
-/// mount logs there too, and this file is not used.
+/// The log of the node's mount in the data directory, unless the node logs to systemd's journal.
 const MOUNT_LOG: &str = "mount.log";
-/// The file in the node's data directory in which the node's mount records its session.
+/// The file in which the node's mount records its session.
 const MOUNT_SESSION: &str = "mount.session";
 
-/// `keelfs init`
 pub fn init(args: InitArgs, output: Output) -> ExitResult {
     let mut members = BTreeMap::new();
     for member in &args.members {
@@ -37,7 +35,6 @@ pub fn init(args: InitArgs, output: Output) -> ExitResult {
     let local = find::node(&local)?;
     let node = node.unwrap_or(1);
     let data = &local.data;
-    // Without `--member`, this node is the only member of the new cluster.
     if members.is_empty() {
         let own_address = match address {
             Some(address) => address,
@@ -46,15 +43,13 @@ pub fn init(args: InitArgs, output: Output) -> ExitResult {
         members.insert(node, own_address);
     }
     let cluster = cluster.unwrap_or_else(Uuid::new_v4);
-    // `joins` is for a node that is added to an existing cluster. This node is one of the founders.
     DataDirectory::init(InitOptions { data: data.clone(), cluster, node, members, joins: false })?;
     output.show(&json!({ "data": data.to_string_lossy(), "cluster": cluster, "node": node }), || {
         format!("{} is node {node} of cluster {cluster}. Start it with: {}", data.display(), local.start_command())
     })
 }
 
-/// `keelfs serve`: returns when the node has ended. The node's mount is a separate process, and keeps running. If the
-/// node can never start again, the error tells the user what to do.
+/// Returns when the node has ended. The node's mount is a separate process, and keeps running.
 pub fn serve(args: ServeArgs) -> ExitResult {
     run(&args).map_err(|error| remedy::explain(error, args.config.as_deref(), &args.data, args.tls.as_deref()))
 }
@@ -71,7 +66,7 @@ fn run(args: &ServeArgs) -> ExitResult {
         data: args.data.clone(),
         listen: args.listen,
         cs733_listen: args.cs733_listen,
-        // The node only shows this path in its status. The mount itself is passed to `run_node` below.
+        // The node only shows this path in its status.
         mounts: mount.iter().map(|mount| mount.path.clone()).collect(),
         timing: Timing::default(),
         // `run_node` loads the certificate.
@@ -88,10 +83,9 @@ fn run(args: &ServeArgs) -> ExitResult {
     run_node(options, args.tls.as_deref(), args.rewrite, mount)
 }
 
-/// The mount for `--mount`. It connects to this node before trying the other members, and uses the node's certificate.
+/// The mount connects to this node before trying the other members.
 fn node_mount(args: &ServeArgs, path: &Path) -> ExitResult<NodeMount> {
     let directory = DataDirectory::open(&args.data)?;
-    // `members` lists this node first.
     let addresses = members(&directory).0;
     let absolute = |path: &Path| std::path::absolute(path).context(|| format!("cannot use {}", path.display()));
     Ok(NodeMount {

@@ -26,8 +26,6 @@ pub async fn setup(args: SetupArgs, output: Output) -> ExitResult {
     let SetupArgs { mount, options, containers, data, replace, rejoin, new_keys, address, timeout, invitation: _ } =
         args;
     let choices = Choices { mount, options, containers, data, replace, rejoin, new_keys, address, timeout };
-    // The lock keeps a second `keelfs setup` out. If the file of settings is missing, taking the lock also creates that
-    // file from the template.
     let _lock = lock_settings(&config::template())?;
     let machine = Machine::new(config::load(Path::new(SETTINGS))?, &choices, invitation.as_ref())?;
     let outcome = setup::run(&machine, invitation.as_ref(), &choices).await?;
@@ -43,8 +41,6 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
     let SetupOutcome { node, is_witness, tolerance, has_snapshot_schedule } = outcome;
     let certificate_name = machine.name_of_keys();
     let authority = Path::new(AUTHORITY).exists().then_some(AUTHORITY);
-    // `setup::run` asks the cluster for `tolerance`: how many nodes may fail. It skips that step only if this
-    // machine has a node, but no systemd service to start the node. The user must then start the node by hand.
     let needs_manual_start = tolerance.is_none();
     let start = needs_manual_start.then(|| format!("keelfs serve --config {SETTINGS}"));
 
@@ -68,8 +64,8 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
             lines.extend(can_add_write_behind(machine).then(|| WRITE_BEHIND_OFFER.into()));
         }
         lines.push(format!("Nodes: {voters}. Failures that the cluster survives: {may_fail}."));
-        // Advise another machine until there are three voters, the fewest that survive a failure. Advise one for four
-        // or six voters too: an even number survives no more failures than the odd number below it.
+        // Three voters are the fewest that survive a failure. An even number survives no more failures than the odd
+        // number below it.
         let next = match voters {
             1 | 2 | 4 | 6 => {
                 "add a machine. On the one with the CA: keelfs invite | ssh HOST keelfs setup --invitation -"
@@ -77,7 +73,6 @@ fn report(machine: &Machine, outcome: SetupOutcome, output: Output) -> ExitResul
             _ if has_snapshot_schedule => "check the cluster: keelfs status",
             _ => "turn on undo: keelfs snapshot schedule hourly --every 1h --keep 24",
         };
-        // A client gets no next step.
         if node.is_some() {
             lines.push(format!("Next, {next}"));
         }

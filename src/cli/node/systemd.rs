@@ -13,7 +13,7 @@ use keelfs_machine::turn::restart;
 
 pub fn run(command: SystemdCommand, output: Output) -> ExitResult {
     match command {
-        // At each boot and reload of systemd: orders other units around the node and the mounts.
+        // At each boot and reload of systemd.
         SystemdCommand::Generate { dir } => generator::generate(&dir),
         // The packages of other releases read this output.
         SystemdCommand::Format { supported } => {
@@ -33,12 +33,11 @@ pub fn run(command: SystemdCommand, output: Output) -> ExitResult {
             }
             Ok(())
         }),
-        // After the node's service has stopped: disables the service if the node has left its cluster.
+        // After the node's service has stopped.
         SystemdCommand::Stopped => retire_if_removed(&find::node_of_package()?),
         // Mounts a line of `/etc/fstab` again whenever the process of its mount is killed.
         SystemdCommand::Remount => remount::watch(),
-        // At shutdown: stops the services, the mounts and the node in this order, while the network is still up.
-        // `keys_for` finds this machine's certificate for a line of `/etc/fstab` that names none.
+        // At shutdown, while the network is still up.
         SystemdCommand::Shutdown => block_on(shutdown::shut_down(find::keys_for)),
     }
 }

@@ -21,10 +21,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The data directory of a stopped node, opened for a backup.
 pub struct Disk {
     directory: DataDirectory,
-    /// The node's state, rebuilt from its log, and a list of the damage that was found in that log.
     tree: Arc<StoredTree>,
     /// Keeps the node from starting meanwhile.
     _lock: DirectoryLock,
@@ -57,7 +55,6 @@ impl Disk {
         })?;
 
         let tree = StoredTree::open(&directory.log()).map_err(|why| refused(Exit::Damaged, &plain(&why)))?;
-        // If no entry could be applied, there is nothing to save.
         if tree.state.applied() == LogIndex(0) {
             return Err(match tree.damage.first() {
                 Some(damage) => refused(Exit::Damaged, &format!("the names of the files are lost: {damage}")),
@@ -67,7 +64,6 @@ impl Disk {
         Ok(Disk { directory, tree: Arc::new(tree), _lock })
     }
 
-    /// Writes the archive, from the job's snapshot or else from the node's last state.
     pub async fn save(&self, job: BackupJob<'_>) -> ExitResult<Saved> {
         let source_at = |root| Source::Disk { tree: self.tree.clone(), root };
         let (root, entry) = match job.snapshot {
@@ -75,17 +71,15 @@ impl Disk {
             None => (Ino::ROOT, self.tree.state.applied()),
         };
         let source = source_at(root);
-        // The archive records the saved directory's path as text, in which other bytes than ASCII are escaped: `\xff`.
         let path = job.path.as_bytes().escape_ascii().to_string();
         let start = job.start(&source, self.directory.cluster, path, entry.0).await?;
         job.write(&source, start).await
     }
 
-    /// The root directory and the log index of the snapshot with this name. `last_state` is the node's newest tree.
+    /// The root directory and the log index of the snapshot with this name.
     async fn snapshot(&self, last_state: &Source, name: &str) -> ExitResult<(Ino, LogIndex)> {
         let what = format!("the snapshot '{}'", printable(name.as_bytes()));
-        // `snapshots(directory, within)` lists the snapshots in which `directory` is at or below `within`. Every
-        // snapshot has the root, so this lists them all.
+        // Every snapshot has the root, so this lists them all.
         let all = last_state.ask(ask::snapshots(Ino::ROOT, Ino::ROOT)).await;
         let all = all.map_err(|failure| ExitError::call("read", &what, &failure))?;
         if let Some(snapshot) = all.iter().find(|snapshot| snapshot.name.as_bytes() == name.as_bytes()) {
@@ -99,12 +93,11 @@ impl Disk {
         ))
     }
 
-    /// The time of the last entry, by the clock of its leader.
+    /// The time of the last entry, by the wall clock of its leader.
     fn time(&self) -> String {
         rfc3339(self.tree.state.wall_time())
     }
 
-    /// The fields that a backup from a disk adds to the JSON result.
     pub fn details(&self, saved: &Saved) -> Value {
         let files: Value = saved.omitted.damaged.iter().map(|path| with_path(path, json!({}))).collect();
         json!({
@@ -113,8 +106,7 @@ impl Disk {
         })
     }
 
-    /// After the archive is written: tells the user how recent the data is, and what is damaged. Fails if the archive
-    /// lacks something.
+    /// Tells the user how recent the data is, and what is damaged. Fails if the archive lacks something.
     pub fn conclude(&self, saved: &Saved) -> ExitResult {
         let node = self.directory.node;
         let entry = self.tree.state.applied().0;
@@ -122,8 +114,7 @@ impl Disk {
             "the data of node {node} ends at entry {entry}, from {}; other nodes may have later changes",
             self.time()
         ));
-        // A crash during a write and a disk that has lost the end of the log look the same. Only the user can tell
-        // which has happened, so this is a warning and no failure.
+        // A crash during a write and a disk that has lost the end of the log look the same, so this is only a warning.
         if self.tree.is_torn {
             warn(
                 "its log ends in an incomplete write. After a crash, that loses nothing. If the node was stopped in \
@@ -144,7 +135,6 @@ impl Disk {
                 "lacks damaged files ({files}); any intact parts of them are in it as NAME{DAMAGED_SUFFIX}"
             ));
         }
-        // Unlike the damaged files above, `tree.damage` concerns the log's entries, from which the state was rebuilt.
         // No entry after the first unreadable one was applied.
         if !self.tree.damage.is_empty() {
             lacks.push(format!("may lack changes that the node had after entry {entry}"));

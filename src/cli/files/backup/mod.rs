@@ -1,9 +1,7 @@
 //! `keelfs backup`: saves a directory in an archive that any tar extracts.
 //!
-//! With `--data`, the files come from the [`Disk`] of a stopped node instead of a cluster.
-//!
-//! An incomplete archive never looks complete. An archive that is written to a file has a temporary name until it is
-//! complete. Every archive also ends with a checksum, which `keelfs restore` demands.
+//! An incomplete archive never looks complete. Its file has a temporary name until the end, and `keelfs restore`
+//! demands the final checksum.
 
 mod disk;
 
@@ -33,7 +31,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
         None => Compression::None,
     };
     let destination = ArchiveTarget::open(args.to.as_deref())?;
-    // The root is a placeholder: each arm below replaces it by the path of the directory to save.
+    // Each arm below replaces the placeholder `path`.
     let job = BackupJob {
         path: &TreePath::root(),
         snapshot: args.snapshot.as_deref(),
@@ -42,7 +40,6 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
         compression,
     };
 
-    // With `--data`, the disk is needed again below, for the report.
     let disk;
     let (saved, path) = match (&args.data, args.path) {
         (Some(data), GivenPath::Tree(path)) => {
@@ -62,21 +59,18 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
         }
     };
     let is_on_stdout = matches!(destination, ArchiveTarget::StandardOutput);
-    // The archive is complete. If it is in a file, that file now gets its final name.
     destination.keep()?;
 
-    // Standard output may be redirected to a file in a mount. `/dev/stdout` is then a link to that file.
+    // Standard output may be redirected to a file in a mount.
     warn_if_inside(args.to.as_deref().unwrap_or("/dev/stdout".as_ref()), saved.start.cluster);
     let details = disk.as_ref().map_or(json!({}), |disk| disk.details(&saved));
     report(&path, &saved, details, is_on_stdout, output)?;
     match disk {
-        // This fails if the disk was damaged, although the archive with the intact files stays.
         Some(disk) => disk.conclude(&saved),
         None => Ok(()),
     }
 }
 
-/// Warns if the archive is in a mount of the cluster that it saves.
 fn warn_if_inside(archive: &Path, cluster: Uuid) {
     let found = archive.canonicalize().ok().and_then(|archive| MountedPath::if_known(&archive));
     if found.and_then(|found| found.mount.origin).is_some_and(|origin| origin.cluster == cluster.as_u128()) {
@@ -86,8 +80,7 @@ fn warn_if_inside(archive: &Path, cluster: Uuid) {
     }
 }
 
-/// Prints the result: on standard error if the archive is on standard output. `details` has further fields for the JSON
-/// object.
+/// `details` has further fields for the JSON object.
 fn report(path: &TreePath, saved: &Saved, mut details: Value, is_on_stdout: bool, output: Output) -> ExitResult {
     // Damaged files are omitted only with `--data`, and `Disk::conclude` reports them.
     let Saved { start: Start { entry, since, .. }, members, bytes, omitted: Omitted { sockets, .. } } = *saved;

@@ -1,8 +1,4 @@
 //! Copies a file from the tree to this machine.
-//!
-//! The data goes to a hidden file beside the target, so that a failed copy leaves the target as it was. The complete
-//! file is then renamed to the target. If a rename would lose something, such as the target's other hard links,
-//! [`modes::install`] writes the content into the old file instead.
 
 use super::copier::Copier;
 use super::item::FileInfo;
@@ -16,24 +12,19 @@ use std::io::{Seek, Write};
 use std::path::Path;
 
 impl Copier<'_> {
-    /// Copies one file, and returns its size. `item` has the attributes of `from`.
-    ///
-    /// `is_named`: the user has named `to` itself as the target, and not a directory above it. Only then is a symbolic
-    /// link at `to` followed. Any other link is replaced: this `cp` may have created it, and it could lead out of the
-    /// directory that the user has named.
+    /// Copies one file, and returns its size. A symbolic link at `to` is followed if `is_named`, and otherwise
+    /// replaced.
     pub async fn download(&self, from: &TreePath, to: &Path, item: &FileInfo, is_named: bool) -> ExitResult<u64> {
         let failed = || format!("cannot write {}", Endpoint::Local(to.into()));
         let target = if is_named { modes::target(to).context(failed)? } else { to.into() };
         let must_keep_inode = target.symlink_metadata().is_ok_and(|old| modes::must_keep_inode(&target, &old));
 
         let preserved = self.preserved(&Endpoint::Tree(from.clone()), item).await?;
-        // With `--preserve`, the copy is private until it gets the owner and the mode of its source.
         let mode = if self.preserve { 0o600 } else { item.mode };
         let mut copy = modes::copy_beside(&target, mode).context(failed)?;
         let size = self.read_into(copy.as_file_mut(), from, &failed).await?;
 
         let Some(preserved) = &preserved else {
-            // `install` lets an existing target keep its owner, its mode and its other names.
             modes::install(copy, &target).context(failed)?;
             return Ok(size);
         };
@@ -42,8 +33,7 @@ impl Copier<'_> {
             modes::install(copy, &target).context(failed)?;
             set_local(&target, preserved).context(failed)?;
         } else {
-            // The copy gets the attributes of the source, and so needs nothing from the file that it replaces. A plain
-            // rename is enough.
+            // The copy needs nothing from the file that it replaces, so a plain rename is enough.
             let set = set_local(copy.path(), preserved);
             // As with cp(1), the content arrives even on a file system without access lists. The copy stays private.
             if set.as_ref().err().is_none_or(|why| why.raw_os_error() == Some(libc::EOPNOTSUPP)) {
@@ -54,8 +44,7 @@ impl Copier<'_> {
         Ok(size)
     }
 
-    /// Writes the content of `from` into `file`, and returns its size. A source that changes meanwhile is copied again
-    /// from its start, so that the copy contains a single version. `failed` words the error of a local write.
+    /// Returns the size. A source that changes meanwhile is copied again from its start.
     async fn read_into(&self, file: &mut File, from: &TreePath, failed: &impl Fn() -> String) -> ExitResult<u64> {
         let mut reader = self.tree.open(from).await?;
         let mut attempts = 1;

@@ -1,5 +1,4 @@
-//! The steps of `cp` other than copying data: reading attributes and entries, and creating directories and
-//! links. Each step works on an [`Endpoint`], which is a path on this machine or in the tree.
+//! The steps of `cp` other than copying data: reading attributes and entries, and creating directories and links.
 
 use super::copier::Copier;
 use crate::cli::args::copy_path::Endpoint;
@@ -18,11 +17,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, symlink};
 use std::path::Path;
 
-/// The attributes of a file of any kind, on this machine or in the tree, as far as `cp` needs them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileInfo {
     pub kind: FileKind,
-    /// The inode number: that of the local file system for a local file, and that of the tree for a file in the tree.
     pub ino: u64,
     pub size: u64,
     pub mode: u32,
@@ -32,8 +29,7 @@ pub struct FileInfo {
     pub mtime: Timestamp,
 }
 
-/// Whether a symbolic link on this machine is followed, or stands for itself. This choice does not apply to a link in
-/// the tree, which the functions here never follow.
+/// Whether a symbolic link on this machine is followed. The functions here never follow a link in the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Links {
     Follow,
@@ -83,7 +79,6 @@ fn metadata(path: &Path, links: Links) -> std::io::Result<Metadata> {
 }
 
 impl Copier<'_> {
-    /// The attributes of the file at `endpoint`. `None`: there is no such file.
     pub async fn stat(&self, endpoint: &Endpoint, links: Links) -> ExitResult<Option<FileInfo>> {
         match endpoint {
             Endpoint::Local(path) => match metadata(path, links) {
@@ -99,7 +94,6 @@ impl Copier<'_> {
         }
     }
 
-    /// The names and attributes of a directory's entries.
     pub async fn entries(&self, directory: &Endpoint) -> ExitResult<Vec<(Vec<u8>, FileInfo)>> {
         match directory {
             Endpoint::Local(path) => local_entries(path).context(|| format!("cannot read {directory}")),
@@ -112,9 +106,6 @@ impl Copier<'_> {
 
     /// Make a directory with the mode of `source`, unless there is one. `links` says whether a symbolic link to a
     /// directory counts as one.
-    ///
-    /// On this machine, the owner also gets all permissions, because `cp` has to fill the directory. The bits that
-    /// `source` lacks are recorded, and taken away again at the end.
     pub async fn make_directory(&self, endpoint: &Endpoint, source: &FileInfo, links: Links) -> ExitResult {
         match endpoint {
             Endpoint::Local(path) => match DirBuilder::new().mode(self.first_mode(source) | 0o700).create(path) {
@@ -129,7 +120,6 @@ impl Copier<'_> {
                 Err(why) if why.kind() == ErrorKind::AlreadyExists => self.check_is_directory(endpoint, links).await,
                 Err(why) => Err(why).context(|| format!("cannot create {endpoint}")),
             },
-            // The root always exists, and has no parent in which it could be created.
             Endpoint::Tree(path) if path.is_root() => Ok(()),
             Endpoint::Tree(path) => match self.tree.make_directory(path, self.first_mode(source)).await {
                 Err(error) if error.kind() == keelfs_client::ErrorKind::AlreadyExists => {
@@ -147,7 +137,6 @@ impl Copier<'_> {
         found.map(Some).map_err(|failure| ExitError::call("read", endpoint, &failure))
     }
 
-    /// Fails unless the file that already has the name of a new directory is a directory too.
     async fn check_is_directory(&self, endpoint: &Endpoint, links: Links) -> ExitResult {
         match self.stat(endpoint, links).await? {
             Some(found) if found.kind == FileKind::Directory => Ok(()),
@@ -155,7 +144,6 @@ impl Copier<'_> {
         }
     }
 
-    /// Creates a symbolic link at `to` with the same target as the link `from`.
     pub async fn copy_link(&self, from: &Endpoint, to: &Endpoint) -> ExitResult {
         let target = match from {
             Endpoint::Local(path) => std::fs::read_link(path).context(|| format!("cannot read {from}"))?,
@@ -168,8 +156,8 @@ impl Copier<'_> {
         }
     }
 
-    /// Fails if `link` leads to the file `to`. The copy of the link would replace that file, and lead to itself. A
-    /// local path may be in a mount, so a local file and a file of the tree can be the same file.
+    /// Fails if the copy of `link` would replace the file to which it leads. A local path may be in a mount, so a local
+    /// file and a file of the tree can be the same file.
     async fn check_not_own_target(&self, link: &Endpoint, to: &Endpoint) -> ExitResult {
         if let (Endpoint::Tree(link), Endpoint::Tree(to)) = (link, to) {
             return paths::check_not_own_target(self.tree, link, to).await;
@@ -178,16 +166,14 @@ impl Copier<'_> {
         let Ok(Some(file @ FileInfo { kind: FileKind::File, .. })) = self.stat(to, Links::Keep).await else {
             return Ok(());
         };
-        // Two files of this tree are the same if their inode numbers in the tree are equal. `file.ino` is such a number
-        // if `to` is in the tree, or in a mount of it.
+        // `file.ino` is a number of the tree if `to` is in the tree, or in a mount of it.
         let replaced = Some(Ino(file.ino));
         let leads_to_replaced_inode =
             |local| local_target(local).and_then(|file| paths::mounted_inode(self.tree, file)) == replaced;
-        // Files outside the tree are compared by their device and their inode number on this machine.
         let identity = |file: Statx| (file.stx_dev_major, file.stx_dev_minor, file.stx_ino);
 
         let is_same = match (link, to) {
-            // `to` is in a mount of this tree: only then does its local path lead to an inode of the tree.
+            // `to` is in a mount of this tree.
             (Endpoint::Tree(link), Endpoint::Local(to)) if leads_to_replaced_inode(to) => {
                 paths::target_inode(self.tree, link).await? == replaced
             }
@@ -195,21 +181,18 @@ impl Copier<'_> {
             (Endpoint::Tree(link), Endpoint::Local(to)) => {
                 paths::outside_target(self.tree, link).await.map(identity) == local_target(to).map(identity)
             }
-            // `cp` refuses two local paths, so `to` is in the tree. The local link may lead there through a mount.
+            // `cp` refuses two local paths, so `to` is in the tree.
             (Endpoint::Local(link), _) => leads_to_replaced_inode(link),
-            // Two paths in the tree were handled at the top.
             _ => false,
         };
         if is_same { Err(paths::own_target(link, to)) } else { Ok(()) }
     }
 
-    /// The inode number of the directory `to`, if `from` and `to` are both in this tree. Only then can `to` be inside
-    /// `from`, and the caller uses the number to avoid copying `to` into itself. A local path is in this tree if it is
-    /// in one of the tree's mounts.
+    /// The inode number of the directory `to`, if `from` and `to` are both in this tree or in its mounts. Only then can
+    /// `to` be inside `from`.
     pub async fn common_inode(&self, from: &Endpoint, to: &Endpoint) -> ExitResult<Option<u64>> {
         let are_both_in_tree = match (from, to) {
             (Endpoint::Tree(_), Endpoint::Tree(_)) => true,
-            // `cp` refuses two local paths, so the other endpoint is in the tree.
             (Endpoint::Local(local), _) | (_, Endpoint::Local(local)) => self.is_in_tree(local).await,
         };
         Ok(if are_both_in_tree { self.stat(to, Links::Follow).await?.map(|target| target.ino) } else { None })
@@ -222,8 +205,7 @@ impl Copier<'_> {
         if !mounts().iter().any(|mount| mount.is_ours() && mount.device == device) {
             return false;
         }
-        // A mount of this tree shows the directory with the inode number and the ctime that it has in the tree. Another
-        // cluster may use the same number, but hardly with the same ctime to the nanosecond.
+        // Another cluster may use the same inode number, but hardly with the same ctime to the nanosecond.
         let Ok(in_tree) = self.tree.ask(ask::attributes(Ino(found.ino()))).await else { return false };
         in_tree.ctime.seconds == found.ctime() && i64::from(in_tree.ctime.nanos) == found.ctime_nsec()
     }
@@ -240,7 +222,6 @@ fn local_entries(path: &Path) -> std::io::Result<Vec<(Vec<u8>, FileInfo)>> {
 /// Create a symbolic link at `path`. It replaces a file, but no directory.
 fn local_link(target: &Path, path: &Path) -> std::io::Result<()> {
     match symlink(target, path) {
-        // symlink(2) replaces nothing, so create the link under a hidden name, and rename it.
         Err(why) if why.kind() == ErrorKind::AlreadyExists => {
             Ok(hidden_beside(path, |new| symlink(target, new))?.persist(path)?)
         }

@@ -1,11 +1,11 @@
 //! `keelfs cp`: copies files and directories between this machine and the tree, and within the tree.
 //!
 //! A file appears under its name when it is complete, and contains a single version of its source. Several files are
-//! copied at the same time, because each waits for the cluster. As with cp(1), an existing file keeps its owner and
-//! permissions, and one file that cannot be copied does not stop the others.
+//! copied at the same time, because each waits for the cluster. One file that cannot be copied does not stop the
+//! others.
 //!
-//! Each file or directory is a [`CopyTask`], and the task of a directory yields a task for each entry. The newest task
-//! runs first, so only the entries of a few directories wait in memory.
+//! The [`CopyTask`] of a directory yields a task for each entry. The newest task runs first, so only the entries of a
+//! few directories wait in memory.
 
 mod copier;
 mod download;
@@ -43,7 +43,6 @@ const WEIGHT_MAX: usize = AT_ONCE / 16;
 /// After so many errors, the rest is not tried.
 const ERRORS_MAX: usize = 100;
 
-/// One file or directory to copy.
 struct CopyTask {
     from: Endpoint,
     to: Endpoint,
@@ -53,8 +52,8 @@ struct CopyTask {
     /// followed. A link below the target may have been created by this `cp`, and could lead a later file out of the
     /// target.
     is_named: bool,
-    /// The inode of the directory into which the source argument is copied, if both are in the same tree. In
-    /// `cp -r :/a :/a/b`, the walk through `/a` meets that directory, and must not copy it into itself.
+    /// The inode of the directory into which the source argument is copied, if both are in the same tree. `cp -r :/a
+    /// :/a/b` must not copy that directory into itself.
     top_target_ino: Option<u64>,
     /// The directory of `to`, if that is in the tree and was looked up.
     directory: Option<KnownDirectory>,
@@ -67,13 +66,12 @@ impl CopyTask {
     }
 }
 
-/// The result of a [`CopyTask`]. A symbolic link counts as a file of 0 bytes.
+/// A symbolic link counts as a file of 0 bytes.
 enum TaskOutcome {
     File { bytes: u64 },
     Directory { entries: Vec<CopyTask>, preserved: Option<Preserved> },
 }
 
-/// What was copied so far.
 #[derive(Default)]
 struct Copied {
     files: u64,
@@ -85,7 +83,6 @@ struct Copied {
     unfinished_directories: Vec<(Endpoint, Preserved)>,
 }
 
-/// `keelfs cp`
 pub async fn cp(args: CpArgs, output: Output) -> ExitResult {
     let Some((target, sources)) = args.paths.split_last() else {
         return Err(ExitError::usage("what shall be copied?"));
@@ -115,7 +112,6 @@ pub async fn cp(args: CpArgs, output: Output) -> ExitResult {
     };
     tree.close().await;
 
-    // A single error becomes the error of the subcommand. Several errors are printed here.
     let Copied { files, directories, bytes, mut errors, .. } = copied;
     if result.is_err() || errors.len() > 1 {
         for error in &errors {
@@ -147,10 +143,9 @@ fn same_name(source: &CopyPath, other: &Endpoint) -> ExitError {
 }
 
 impl Copier<'_> {
-    /// Copies all sources. An error that concerns only one file goes into `copied`. A returned error ends the copy.
+    /// An error that concerns only one file goes into `copied`. A returned error ends the copy.
     async fn copy_all(&self, sources: &[CopyPath], target: &CopyPath, copied: &mut Copied) -> ExitResult {
-        // The sources go into the target if that is a directory. Otherwise the only source gets the target's name.
-        // `target.is_directory` says only that the argument is spelled as a directory, as with a slash at its end.
+        // `target.is_directory` says only that the argument is spelled as a directory.
         let into_directory = match self.stat(&target.endpoint, Links::Follow).await? {
             Some(found) if found.kind == FileKind::Directory => true,
             Some(_) if target.is_directory || sources.len() > 1 => {
@@ -161,9 +156,8 @@ impl Copier<'_> {
         };
 
         let mut tasks = Vec::new();
-        // The sources that are not directories, by the name that each gets in the target.
         let mut files_by_name = HashMap::new();
-        // `tasks` is a stack, so push the sources in reverse to copy them in the order of the arguments.
+        // `tasks` is a stack.
         for source in sources.iter().rev() {
             // A source such as `dir/.` has no name. Its entries are copied directly into the target.
             let to = match &source.name {
@@ -179,7 +173,6 @@ impl Copier<'_> {
                 }
             };
             if task.item.kind != FileKind::Directory {
-                // The target ends with a slash, but does not exist. Only a directory can get such a name.
                 if target.is_directory && !into_directory {
                     return Err(no_directory(target));
                 }
@@ -194,11 +187,9 @@ impl Copier<'_> {
         }
         self.run(tasks, copied).await?;
 
-        // Now that the directories are filled, give them their final attributes, children first.
         while let Some((endpoint, preserved)) = copied.unfinished_directories.pop() {
             self.set_attributes(&endpoint, &preserved).await?;
         }
-        // `make_directory` has given the owner all permissions on new local directories, so that they could be filled.
         self.remove_added_permissions()
             .context(|| format!("cannot set the modes of the directories in {}", target.endpoint))
     }
@@ -206,11 +197,9 @@ impl Copier<'_> {
     /// The task for a source in the arguments. For a directory, this also creates `to`.
     async fn first_task(&self, source: &CopyPath, to: Endpoint, is_named: bool) -> ExitResult<CopyTask> {
         // As in cp(1), `--recursive` copies a symbolic link as a link, unless the argument ends with a slash.
-        // `self.stat` follows only local links, so links in the tree are followed here.
         let links = if self.recursive && !source.is_directory { Links::Keep } else { Links::Follow };
         let from = match (&source.endpoint, &links) {
             (Endpoint::Tree(path), Links::Follow) => Endpoint::Tree(paths::followed(self.tree, "copy", path).await?),
-            // Follow the links in the directories of the path, but not a link at its end.
             (Endpoint::Tree(path), Links::Keep) => {
                 Endpoint::Tree(paths::followed_above(self.tree, "copy", path).await?)
             }
@@ -235,7 +224,6 @@ impl Copier<'_> {
         let top_target_ino = match item.kind {
             FileKind::Directory => {
                 self.make_directory(&to, &item, if is_named { Links::Follow } else { Links::Keep }).await?;
-                // The inode of `to`, or `None` unless `from` and `to` are in the same tree.
                 self.common_inode(&from, &to).await?
             }
             _ => None,
@@ -243,7 +231,6 @@ impl Copier<'_> {
         Ok(CopyTask { from, to, item, is_named, top_target_ino, directory: None })
     }
 
-    /// Runs these tasks, and the tasks for all entries below them.
     async fn run(&self, mut waiting: Vec<CopyTask>, copied: &mut Copied) -> ExitResult {
         let mut running = FuturesUnordered::new();
         let mut running_weight = 0;
@@ -273,7 +260,7 @@ impl Copier<'_> {
                     }
                     waiting.extend(entries);
                 }
-                // The cluster does not answer. All other tasks would fail as well, each after its timeout.
+                // All other tasks would fail as well, each after its timeout.
                 Err(error) if error.exit == Exit::Unavailable => return Err(error),
                 Err(error) => copied.errors.push(error),
             }
@@ -287,7 +274,7 @@ impl Copier<'_> {
         }
     }
 
-    /// Runs one task. A directory is only created and listed here: its entries become new tasks.
+    /// A directory is only created and listed here: its entries become new tasks.
     async fn copy(&self, task: &CopyTask) -> ExitResult<TaskOutcome> {
         let CopyTask { from, to, item, is_named, top_target_ino, .. } = task;
         match item.kind {
@@ -295,8 +282,7 @@ impl Copier<'_> {
                 if *top_target_ino == Some(item.ino) {
                     return Err(ExitError::failed(format!("cannot copy {from} into itself, to {to}")));
                 }
-                // If `to` is the target argument, `first_task` has created it. Another `to` may exist too, such as
-                // `existing/a` in `cp -r :/a existing`, but `make_directory` accepts an existing directory.
+                // If `to` is the target argument, `first_task` has created it.
                 if !is_named {
                     self.make_directory(to, item, Links::Keep).await?;
                 }

@@ -21,7 +21,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 
-/// Each kind of access list that a file can have, with its list. `None`: the file lacks that list.
+/// `None`: the file lacks that list.
 type Acls = Vec<(AclKind, Option<Bytes>)>;
 
 /// What a copy gets from its source.
@@ -36,12 +36,11 @@ pub struct Preserved {
 }
 
 impl Copier<'_> {
-    /// The mode with which the copy of `source` is created.
     pub fn first_mode(&self, source: &FileInfo) -> u32 {
         source.mode & if self.preserve { 0o700 } else { 0o777 }
     }
 
-    /// What the copy of `from` gets. `source` has the attributes of `from`. `None` without `--preserve`.
+    /// `None` without `--preserve`.
     pub async fn preserved(&self, from: &Endpoint, source: &FileInfo) -> ExitResult<Option<Preserved>> {
         if !self.preserve {
             return Ok(None);
@@ -77,7 +76,6 @@ impl Copier<'_> {
         }
     }
 
-    /// Gives the copy at `endpoint` the attributes of its source.
     pub async fn set_attributes(&self, endpoint: &Endpoint, source: &Preserved) -> ExitResult {
         match endpoint {
             Endpoint::Local(path) => {
@@ -91,7 +89,6 @@ impl Copier<'_> {
         }
     }
 
-    /// As [`Copier::set_attributes`], for an inode of the tree. `endpoint` is for the error message.
     pub async fn set_in_tree(&self, endpoint: impl Display, ino: Ino, source: &Preserved) -> ExitResult {
         let set = self.set_inode(ino, source).await;
         set.map_err(|failure| ExitError::call("set the attributes of", endpoint, &failure))
@@ -122,7 +119,6 @@ fn local_acl(path: &Path, kind: AclKind) -> io::Result<Option<Bytes>> {
     }
 }
 
-/// As [`Copier::set_attributes`], for a local file.
 pub fn set_local(path: &Path, source: &Preserved) -> io::Result<()> {
     match chown(path, source.uid, source.gid) {
         // As for cp(1), it is no error if a user cannot keep the group, as on a file system without owners.

@@ -1,11 +1,9 @@
 //! Refuses a restore that would delete more than its user can mean.
 //!
-//! `--replace` deletes all that the target contains, and the default target is the root. For example, `app.tar` is a
-//! backup of `/app`. `keelfs restore app.tar --replace` would delete the whole tree, and put the entries of `/app` into
-//! the root. That is refused, with the command that the user probably means.
+//! For example, `app.tar` is a backup of `/app`. The default target is the root, so `keelfs restore app.tar --replace`
+//! would delete the whole tree. That is refused, with the command that the user probably means.
 //!
-//! A backup records the path of the saved directory, with its bytes escaped, as in `\xff`. The paths that are strings
-//! in this file are escaped in the same way.
+//! Paths that are strings here have their bytes escaped as a backup has them, as in `\xff`.
 
 use crate::cli::args::RestoreArgs;
 use keelfs_archive::Start;
@@ -17,8 +15,7 @@ use keelfs_machine::error::{ExitError, ExitResult};
 use keelfs_machine::remote::Remote;
 use keelfs_net::lineage;
 
-/// Checks a restore into the directory `path`, the *target*, which now contains `old_names`. `start` describes the
-/// first archive, if that is a backup.
+/// The target `path` contains `old_names`. `start` describes the first archive, if that is a backup.
 pub async fn check(
     remote: &Remote,
     args: &RestoreArgs,
@@ -26,16 +23,13 @@ pub async fn check(
     old_names: &[Name],
     start: Option<&Start>,
 ) -> ExitResult {
-    // An empty target has nothing to lose.
     let Some(first_old_name) = old_names.first() else { return Ok(()) };
     let refused = |why: String| Err(ExitError::failed(format!("cannot restore {path}: {why}")));
 
-    // A client with a *scoped* certificate sees one directory as `/`, and `path` begins there. The path in a backup
-    // always begins at the root of the whole tree. So it is compared with `whole_target`, which begins there too.
+    // `path` begins at the top of the certificate's scope, but the path in a backup at the root of the whole tree.
     let whole_target = remote.whole_path(path);
     let saved = start.map(|start| saved_path(start, args));
-    // The next two are set only if the saved directory was below the target. If a backup of `/srv/app` is restored into
-    // `/srv`, then `subpath` is `app`. `own_path` is where the backup belongs, as the user would type it: `/srv/app`.
+    // If a backup of `/srv/app` is restored into `/srv`, then `subpath` is `app`, and `own_path` is `/srv/app`.
     let subpath = saved.as_ref().and_then(|saved| relative_path(saved, &whole_target));
     let own_path = subpath.map(|subpath| format!("{}/{subpath}", escaped(path).trim_end_matches('/')));
 
@@ -53,15 +47,12 @@ pub async fn check(
         ));
     }
 
-    // The saved directory would replace one of its former ancestors, as `/srv/app` would replace `/srv`. If the user
-    // has named no target, that is always refused. If the user has named the ancestor, it is refused only if the backup
-    // seems to come from this tree, and `--force` overrides the refusal.
+    // The saved directory would replace one of its former ancestors.
     if let (Some(start), Some(subpath), Some(own_path)) = (start, subpath, own_path) {
         let cluster = remote.cluster().await?;
         // A cluster supersedes the one from which `keelfs recover` has made it.
         let is_of_this_cluster = cluster == start.cluster || lineage::supersedes(cluster, start.cluster);
-        // A backup of another cluster counts as from here if the target has the same layout: `/srv` contains `app`. Of
-        // a longer `subpath`, only the first name is compared.
+        // A backup of another cluster counts as from here if the target has the same layout: `/srv` contains `app`.
         let first_name_of_subpath = subpath.split('/').next();
         let leads_to_saved = |name: &Name| first_name_of_subpath == Some(&name.as_bytes().escape_ascii().to_string());
         let is_from_here = is_of_this_cluster || old_names.iter().any(leads_to_saved);
@@ -75,9 +66,8 @@ pub async fn check(
         }
     }
 
-    // Only a backup of the root may replace the default target. A backup of a directory below the root was refused
-    // above. This refuses the rest: an archive of another program, or a backup of a directory that is not within the
-    // certificate's scope. `--only` need not be considered, because it requires a named target.
+    // Only a backup of the root may replace the default target. `--only` need not be considered, because it requires a
+    // named target.
     if args.path.is_none() && start.is_none_or(|start| start.path != whole_target) {
         let archive = args.archive.display();
         refused(format!(
@@ -89,13 +79,12 @@ pub async fn check(
     }
 }
 
-/// The rest of `path` after `ancestor` and a slash. `None`: `path` is not below `ancestor`.
 fn relative_path<'a>(path: &'a str, ancestor: &str) -> Option<&'a str> {
     let rest = path.strip_prefix(ancestor.trim_end_matches('/'))?.strip_prefix('/')?;
     if rest.is_empty() { None } else { Some(rest) }
 }
 
-/// The path that the restored directory had when it was saved: that of the backup, followed by that in `--only`.
+/// The path that the restored directory had when it was saved.
 pub fn saved_path(start: &Start, args: &RestoreArgs) -> String {
     match args.only.as_ref().filter(|only| !only.is_root()) {
         Some(only) => format!("{}{}", start.path.trim_end_matches('/'), escaped(only)),
@@ -103,8 +92,8 @@ pub fn saved_path(start: &Start, args: &RestoreArgs) -> String {
     }
 }
 
-/// The command line, as advice for the user, that restores the same files with `--replace` into another target. It
-/// keeps the user's other flags, including `--dry-run`, but not `--force`.
+/// The command line that restores the same files with `--replace` into another target. It keeps the user's other flags,
+/// but not `--force`.
 fn replacement(args: &RestoreArgs, escaped_target: &str) -> String {
     let mut words = vec![format!("keelfs restore {} {}", shell_word(&args.archive), bash_word(escaped_target))];
     words.extend(args.then.iter().map(|increment| format!("--then {}", shell_word(increment))));

@@ -1,13 +1,4 @@
-//! `keelfs restore`: load a backup, or any other tar archive, into the tree.
-//!
-//! The input is a full backup with its incremental backups, or one archive of another program. The *members* of the
-//! archives (their files, directories and links) are first created in a hidden directory ([`Staging`]). They get to
-//! the target only if all archives are intact.
-//!
-//! A backup begins with a header, its *start*, which says what was saved, and as of which log entry.
-//!
-//! [`keelfs_client::restore`] does the work. [`sources`] opens and reads the archives, [`guard`] refuses a restore that
-//! would probably delete more than the user intends, and [`report`] tells the effects.
+//! `keelfs restore`: load a backup, or any other tar archive, into the tree. [`keelfs_client::restore`] does the work.
 
 mod guard;
 pub mod report;
@@ -31,7 +22,6 @@ use std::time::Duration;
 pub async fn restore(args: RestoreArgs, output: Output) -> ExitResult {
     let (remote, mut paths) = resolve::all(&args.remote, &args.path).await?;
     let sources = sources::open_all(&args)?;
-    // The target is optional, so `paths` has one path or none.
     let path = paths.pop().unwrap_or_else(TreePath::root);
     if let Some(given) = &args.path
         && !args.dry_run
@@ -41,7 +31,6 @@ pub async fn restore(args: RestoreArgs, output: Output) -> ExitResult {
     remote.with_tree(async |tree| Box::pin(run(&remote, tree, &args, &path, sources, output)).await).await
 }
 
-/// Restores the archives `sources` into the target `path`.
 async fn run(
     remote: &Remote,
     tree: &Client,
@@ -50,13 +39,11 @@ async fn run(
     mut sources: Vec<OpenArchive>,
     output: Output,
 ) -> ExitResult {
-    // The first archive says what was saved, and the last one says as of which entry the files are restored. An archive
-    // of another program has no start.
+    // The first archive says what was saved, and the last one says as of which entry the files are restored.
     let first_start = sources.first().and_then(|source| source.start.clone());
     let last_start = sources.last().and_then(|source| source.start.clone());
     let entry = last_start.as_ref().map(|start| start.entry);
 
-    // Check the target before anything is changed. `plan.old_names` lists what the target contains now.
     let is_backup = first_start.is_some();
     let mut plan = Plan::new(tree, path, is_backup).await?;
     guard::check(remote, args, path, &plan.old_names, first_start.as_ref()).await?;
@@ -68,7 +55,6 @@ async fn run(
         check_archive_of_snapshot(tree, path, "--delete-expiring").await?;
     }
     if args.replace {
-        // Programs such as databases may still be using the files that would be replaced.
         plan.tolerated = report::check_users(tree, path, args.force, args.dry_run).await?;
     }
 
@@ -85,16 +71,13 @@ async fn run(
     let archives = sources.len();
     let mut terminal = Terminal(Signals::listen()?);
 
-    // A program that still has an old file open after the restore does not see the restored file. This filter selects
-    // the old files, so that `warn_of_users` below can name the mounts that still use them. Even a missing target may
-    // have old files: if the backup was made of this path, somebody may have deleted the target while it was in use.
+    // If the backup was made of this path, even a missing target may have old files that are still in use.
     let deleted_files_filter = plan.deleted_files_filter(was_saved_here);
 
     let existing = if args.replace { Existing::Replace } else { Existing::Refuse };
     let staging = Staging::create(tree, plan, existing, console::warn).await?;
-    // Let the upload fail as soon as it exceeds a limit of the target, such as a quota. With several archives, that
-    // would be too early, because a later archive may delete the excess. The limits are then checked only when the
-    // restored tree becomes visible. `--only` is an exception, because it skips the files that would be deleted again.
+    // With several archives, a later one may delete what exceeds a limit. But `--only` skips the files that would be
+    // deleted again.
     let checks_limits = archives == 1 || args.only.is_some();
     let upload = staging.upload(checks_limits);
     let mut expired = 0;
@@ -114,7 +97,6 @@ async fn run(
     })
 }
 
-/// Reads the archives, and prints what their restore would change.
 async fn dry_run(
     tree: &Client,
     path: &TreePath,
@@ -140,7 +122,6 @@ async fn dry_run(
     output.show(&output::with_path(path, object), || report::summary(&effects))
 }
 
-/// `--schedules`: sets the schedules of snapshots that the backup has saved. `path` is only for an error message.
 async fn restore_schedules(tree: &Client, path: &TreePath, schedules: &[SavedSchedule]) -> ExitResult {
     if schedules.is_empty() {
         console::warn("the archive has no schedules of snapshots");
@@ -152,7 +133,6 @@ async fn restore_schedules(tree: &Client, path: &TreePath, schedules: &[SavedSch
     Ok(())
 }
 
-/// A signal, such as that of Ctrl-C, interrupts a restore, and the warnings of a restore go to standard error.
 pub struct Terminal(pub Signals);
 
 impl Observer for Terminal {
@@ -165,13 +145,11 @@ impl Observer for Terminal {
     }
 }
 
-/// Create everything in the hidden directory, and verify the archives. Returns the number of members, and the
-/// attributes that the target itself gets at the end ([`Top`]). `expired` gets the number of files that have expired
-/// since the backup.
+/// Fills the hidden directory, and verifies the archives. Returns the number of members, and the attributes for the
+/// target itself. `expired` gets the number of files that have expired since the backup.
 async fn load(mut upload: Upload, sources: Vec<OpenArchive>, expired: &mut usize) -> Result<(u64, Top), Error> {
     let mut members = 0;
     let mut bytes = 0;
-    // This outlives the loop, because an error of `upload.finish` is reported under the name of the last archive.
     let mut archive_name = String::new();
     let mut progress = Progress::new();
     for source in sources {

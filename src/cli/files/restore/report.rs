@@ -1,11 +1,10 @@
-//! What `keelfs restore` and `keelfs snapshot restore` print: what they change, who uses the *target* (the path that
-//! they replace), and who still uses the files that were there before.
+//! What `keelfs restore` and `keelfs snapshot restore` print: what they change, and who uses the replaced files.
 //!
 //! A program that has a file open keeps the old file when a restore replaces it, and what it writes there is lost. So
 //! [`check_users`] looks for such programs before the restore, and [`warn_of_users`] names their mounts afterwards.
 //!
-//! The cluster knows only which mounts use a file, not which programs. So a *user* in the names below is a mount, which
-//! messages show by the label of its session. An [`Effect`] is one name that a restore creates, changes or removes.
+//! The cluster knows only which mounts use a file, not which programs. So a *user* here is a mount, shown by the label
+//! of its session.
 
 use crate::cli::files::stat::kind;
 use crate::cli::output;
@@ -32,20 +31,17 @@ const REMEDY: &str = "If such a program is a database whose files you have resto
                       restore it again with --replace, which undoes all later changes in its directory, and only then \
                       start it. Restart the other programs, or their containers";
 
-/// The effects of a restore as a JSON array.
 pub fn objects(effects: &[Effect]) -> Value {
     let object =
         |effect: &Effect| output::with_path(&effect.path, json!({ "change": word(effect), "kind": kind(effect.file) }));
     effects.iter().map(object).collect()
 }
 
-/// Prints a line for each effect of a restore.
 pub fn print(effects: &[Effect]) -> ExitResult {
     let lines: String = effects.iter().map(|effect| format!("{}\t{}\n", word(effect), effect.path)).collect();
     console::raw(lines.as_bytes()).map(drop)
 }
 
-/// The last line of `--dry-run`.
 pub fn summary(effects: &[Effect]) -> String {
     let kinds = [EffectKind::Appear, EffectKind::Change, EffectKind::Disappear];
     let [appear, change, disappear] = kinds.map(|kind| effects.iter().filter(|effect| effect.kind == kind).count());
@@ -69,8 +65,8 @@ fn word(effect: &Effect) -> &'static str {
     }
 }
 
-/// Checks whether programs use the target, before it is replaced. Unless the restore is forced or a dry run, a running
-/// database fails it, and any other sign of use needs the answer yes.
+/// Unless the restore is forced or a dry run, a running database fails it, and any other sign of use needs the answer
+/// yes.
 pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_dry_run: bool) -> ExitResult<Tolerated> {
     let databases = Databases::at(tree, target).await?;
     match databases.check(target, "--force") {
@@ -98,12 +94,8 @@ pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_d
     Ok(Tolerated::Programs)
 }
 
-/// After a restore: warn of the mounts whose programs may still use the deleted files that `filter` selects, and return
-/// the labels of these mounts. A mount needs a moment to report that it uses none, so this repeats its query until no
-/// such mount is left, or until [`ANSWER_TIME`] has passed.
-///
-/// `None`: the cluster does not tell, because the certificate is scoped or a node is old. That causes a warning only if
-/// the restore has replaced files (`has_replaced`).
+/// Warns of the mounts that may still use the deleted files that `filter` selects, and returns their labels. `None`:
+/// the cluster does not tell, because the certificate is scoped or a node is old.
 pub async fn warn_of_users(tree: &Client, filter: &DeletedFilesFilter, has_replaced: bool) -> Option<Vec<String>> {
     let end = Instant::now() + ANSWER_TIME;
     loop {
@@ -125,12 +117,10 @@ pub async fn warn_of_users(tree: &Client, filter: &DeletedFilesFilter, has_repla
     }
 }
 
-/// Prints the warnings about `users`, the labels of the mounts that may still use deleted files.
 /// A silent mount cannot report, and is among `users` even if it uses nothing. So it gets a milder warning.
 async fn name_users(tree: &Client, filter: &DeletedFilesFilter, users: &[String]) {
     let sessions = all_sessions(tree).await.unwrap_or_default();
-    // A user is only a label, which several sessions may share. The user is silent if even the least idle of these
-    // sessions is. If no session has the label, the user counts as active.
+    // Several sessions may share a label.
     let is_silent = |user: &&String| {
         let idle_ns = sessions.iter().filter(|session| session.label == **user).map(|session| session.idle_ns).min();
         Duration::from_nanos(idle_ns.unwrap_or_default()) >= SILENT_TIME
@@ -144,10 +134,9 @@ async fn name_users(tree: &Client, filter: &DeletedFilesFilter, users: &[String]
         ));
     }
 
-    // Suppose that `/srv/app` was deleted, and is now restored. Programs may still use its old files. The cluster knows
-    // the parent of a deleted directory, but not its name. So `filter.directories_in` has to select all directories
-    // that were deleted in `/srv`, and a mount may be among `users` only because it uses a deleted `/srv/other`. Ask
-    // again without that part of the filter, to learn which mounts certainly use files of the target.
+    // The cluster knows the parent of a deleted directory, but not its name. So for a deleted `/srv/app`,
+    // `filter.directories_in` also selects a deleted `/srv/other`. Ask again without it, to learn which mounts
+    // certainly use files of the target.
     let target = DeletedFilesFilter { within: filter.within.clone(), directories_in: None };
     let certain = tree.proxy.nodes().users_of_deleted(&target, tree.deadline()).await.unwrap_or_default();
     for user in &active {

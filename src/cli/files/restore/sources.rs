@@ -1,8 +1,7 @@
-//! Opens and reads the archives of a restore: a full backup and its incremental backups, or another program's archive.
+//! Opens and reads the archives of a restore.
 //!
-//! An archive is read as a sequence of *items*. An item is a *member* (a file, a directory or a link, with its name and
-//! attributes), or a further piece of the content of a large file. A thread reads each archive, and sends its items
-//! over a channel, so that a slow or silent pipe does not block the task of the restore.
+//! A thread reads each archive, and sends its items over a channel, so that a slow or silent pipe does not block the
+//! task of the restore.
 
 use crate::cli::args::RestoreArgs;
 use crate::cli::files::input::Input;
@@ -21,26 +20,22 @@ use tokio::sync::mpsc::{Receiver, channel};
 /// How many items the thread reads ahead. Each has up to 1 MiB.
 const AHEAD: usize = 32;
 
-/// An opened archive.
 pub struct OpenArchive {
     /// What messages call the archive.
     pub name: String,
-    /// The description with which a backup starts. `None`: another program has made the archive.
+    /// `None`: another program has made the archive.
     pub start: Option<Start>,
-    /// `--no-expiry`: the restored files do not expire.
     pub drops_expiries: bool,
     path: PathBuf,
     reader: Reader,
-    /// With `--only`: the members that belong to the chosen directory. All others are skipped.
+    /// With `--only`: the members that belong to the chosen directory.
     selection: Option<Selection>,
 }
 
-/// The items of an archive, as its thread reads them.
 pub struct Items {
     name: String,
     /// `Ok(None)` marks the end of an intact archive.
     received: Receiver<Result<Option<Item>, String>>,
-    /// keelfs has made the archive, and not another program.
     is_backup: bool,
     /// The number of extended attributes of other systems that were left out.
     foreign_xattrs: usize,
@@ -48,8 +43,7 @@ pub struct Items {
 
 /// Open the archives in the order of their restore, and check that each incremental backup continues the one before.
 pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
-    // A directory of nightly backups, or an incremental backup in such a directory, stands for a whole *chain*: a full
-    // backup and the incremental backups that continue it.
+    // A directory of nightly backups, or an increment in such a directory, stands for a whole chain.
     let mut paths = series::chain_to(&args.archive)?.unwrap_or_else(|| vec![args.archive.clone()]);
     paths.extend_from_slice(&args.then);
     match paths.iter().filter(|path| *path == Path::new("-")).count() {
@@ -73,8 +67,7 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
             ));
         }
         let mut source = open(&path)?;
-        // An incremental archive of GNU tar lacks the unchanged files, so it must not replace a directory. With
-        // `needs_all_files`, the reader refuses such an archive.
+        // An incremental archive of GNU tar lacks the unchanged files, so it must not replace a directory.
         source.reader.needs_all_files = args.replace;
         let misplaced = match sources.last() {
             None => series::misplaced_as_first(source.start.as_ref()),
@@ -95,8 +88,7 @@ pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResu
     let mut progress = Progress::new();
     let mut reopened_archives = Vec::new();
     for (archive_index, source) in sources.into_iter().enumerate() {
-        // Reading consumes `source`, so open the file a second time for the restore itself. If the description at its
-        // start differs now, another backup has taken the file's name.
+        // Reading consumes `source`, so open the file a second time for the restore itself.
         let reopened = open(&source.path)?;
         if reopened.start != source.start {
             return Err(unusable(&source.name, "it was replaced meanwhile; repeat the restore").into());
@@ -109,7 +101,7 @@ pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResu
             bytes += data_bytes(&item);
             if let Item::Member(member, _) = item {
                 members += 1;
-                // The selector identifies a member by its archive and its position there, counted from 1.
+                // The selector counts positions from 1.
                 let position = members;
                 selector.add(archive_index, position, member).map_err(|failed| failed.in_archive(&reopened.name))?;
             }
@@ -135,7 +127,6 @@ fn no_directory(last: &OpenArchive, directory: &TreePath) -> Error {
     unusable(&last.name, &(why + ". If the directory was deleted before this backup, name an earlier archive"))
 }
 
-/// The bytes of file content that an item carries.
 pub fn data_bytes(item: &Item) -> u64 {
     match item {
         Item::Member(_, None) => 0,
@@ -161,7 +152,6 @@ fn unusable(name: &str, why: &str) -> Error {
 }
 
 impl OpenArchive {
-    /// Starts the thread that reads the archive.
     pub fn read(self) -> Items {
         let OpenArchive { name, start, mut reader, mut selection, drops_expiries, .. } = self;
         let (sender, received) = channel(AHEAD);
@@ -199,14 +189,12 @@ impl Items {
         Ok(next)
     }
 
-    /// The next item, as the thread has read it.
     async fn receive(&mut self) -> Result<Option<Item>, Error> {
         let next = self.received.recv().await.unwrap_or_else(|| Err("its reader has failed".into()));
         next.map_err(|why| unusable(&self.name, &why))
     }
 
-    /// Change a member of another program's archive as tar would when it extracts it into a mount: only root keeps the
-    /// owners, symbolic links have no mode or ACL of their own, and unsupported extended attributes are dropped.
+    /// Change a member of another program's archive as tar would when it extracts it into a mount.
     fn adapt(&mut self, member: &mut Member) {
         let user = own_credentials();
         if user.uid != 0 {
@@ -223,11 +211,8 @@ impl Items {
     }
 }
 
-/// Whether an extended attribute can be restored.
-///
-/// keelfs does not store its own attributes, `user.keelfs.*`, but interprets them, and calls them *virtual*. Only those
-/// that describe a file are restored: setting another one, such as `user.keelfs.cas`, would execute a command. Any
-/// other attribute must be an ACL, or be in a namespace that a mount supports.
+/// Of the virtual attributes, only those that describe a file are restored: setting another one, such as
+/// `user.keelfs.cas`, would execute a command.
 fn is_restorable(name: &[u8]) -> bool {
     match virtual_name(name) {
         Some(suffix) => matches!(Virtual::named(suffix), Some(Virtual::Expires | Virtual::DefaultTtl | Virtual::Quota)),

@@ -3,21 +3,18 @@
 use super::report::{OperationRates, Report, number};
 use std::fmt::Write;
 
-// Lengths are in pixels. The names of the operations are left of the bars, and the legend is in the head above them.
+// Lengths are in pixels.
 const WIDTH: f64 = 900.0;
 const BARS_LEFT: f64 = 240.0;
 const BARS_WIDTH: f64 = 500.0;
 const BAR_HEIGHT: f64 = 16.0;
 const HEAD_HEIGHT: f64 = 60.0;
-/// The width of one directory's entry in the legend. The entries stand side by side.
 const LEGEND_ENTRY_WIDTH: f64 = 430.0;
-/// A color for each directory. There are at most two: the measured directory, and the one in `--compare`.
+/// There are at most two directories.
 const COLORS: [&str; 2] = ["#2563eb", "#d97706"];
-/// The height of the strip below the rows, which has the labels of the scale.
 const FOOT_HEIGHT: f64 = 30.0;
 /// The labels of the scale, which is logarithmic, because some operations are a thousand times as fast as others.
 const SCALE: [&str; 8] = ["1", "10", "100", "1,000", "10,000", "100,000", "1 M", "10 M"];
-/// How many factors of ten the scale spans.
 const DECADES: f64 = (SCALE.len() - 1) as f64;
 
 pub fn svg(report: &Report) -> String {
@@ -44,7 +41,6 @@ fn draw_legend(svg: &mut String, directories: &[String]) {
     }
 }
 
-/// Draws a vertical line and a label for each power of ten.
 fn draw_scale(svg: &mut String, chart_height: f64) {
     for (decade, label) in (0..).zip(SCALE) {
         let x = BARS_LEFT + BARS_WIDTH * f64::from(decade) / DECADES;
@@ -54,7 +50,6 @@ fn draw_scale(svg: &mut String, chart_height: f64) {
     }
 }
 
-/// Draws the name and the bars of one operation.
 fn draw_row(svg: &mut String, operation: &OperationRates, top: f64) {
     text(svg, BARS_LEFT - 8.0, top + 13.0, "end", operation.name);
     for (bar, &rate) in operation.per_second.iter().enumerate() {
@@ -72,13 +67,11 @@ fn draw_row(svg: &mut String, operation: &OperationRates, top: f64) {
     }
 }
 
-/// Draws text. `anchor` says which point of the text is at `x`: its `start`, `middle` or `end`.
 fn text(svg: &mut String, x: f64, y: f64, anchor: &str, words: &str) {
     let _ = writeln!(svg, "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{}</text>", escaped(words));
 }
 
-/// Escapes text for XML, because names of directories may contain markup. Control characters are replaced, because XML
-/// has no way to write most of them.
+/// Control characters are replaced, because XML has no way to write most of them.
 fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {

@@ -1,8 +1,7 @@
-//! The floor: the least that a durable change costs if all nodes run on this machine.
+//! The *floor*: the least that a durable change costs if all nodes run on this machine.
 //!
-//! This measures a bare model of replication. A client sends 4 KiB to a leader over TCP. The leader sends them to its
-//! followers, all write and sync them, and the leader responds when a majority has done so. The client and each node
-//! are one thread that does nothing else. Each response is one byte.
+//! This measures a bare model of replication, without keelfs. A client sends 4 KiB to a leader over TCP. The leader
+//! sends them to its followers, all write and sync them, and the leader responds when a majority has done so.
 
 use super::operations::{FILE_BYTES, TimeLimit};
 use rustix::event::{PollFd, PollFlags, poll};
@@ -15,8 +14,7 @@ use std::time::{Duration, Instant};
 
 /// The mean time of a change, with the files of all nodes in this directory.
 pub fn measure(directory: &Path, nodes: usize, time: &TimeLimit) -> io::Result<Duration> {
-    // The nodes loop until a connection closes. When the client has finished, its connection closes, which ends the
-    // leader, and that ends the followers. If a thread fails, all others end in the same way.
+    // Each node ends when a connection closes. So when the client finishes, or any thread fails, all threads end.
     std::thread::scope(|threads| {
         let mut followers = Vec::new();
         for _ in 1..nodes {
@@ -38,7 +36,6 @@ pub fn measure(directory: &Path, nodes: usize, time: &TimeLimit) -> io::Result<D
     })
 }
 
-/// The two ends of a new TCP connection within this machine.
 fn connect() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let near = TcpStream::connect(listener.local_addr()?)?;
@@ -51,7 +48,7 @@ fn connect() -> io::Result<(TcpStream, TcpStream)> {
     Ok((near, far))
 }
 
-/// Creates the file that stands for a node's log. Its block exists from the start, so that a sync writes no metadata.
+/// The block exists from the start, so that a sync writes no metadata.
 fn create_log(directory: &Path) -> io::Result<File> {
     let file = tempfile::tempfile_in(directory)?;
     file.write_all_at(&[0; FILE_BYTES], 0)?;
@@ -75,9 +72,8 @@ fn follow(mut leader: TcpStream, log: &File) -> io::Result<()> {
 
 fn lead(mut client: TcpStream, followers: Vec<TcpStream>, log: &File) -> io::Result<()> {
     let mut change = [0; FILE_BYTES];
-    // For each follower, the number of changes that it has not confirmed yet.
     let mut unconfirmed = vec![0_usize; followers.len()];
-    // How many followers form a majority together with the leader. With five nodes, two of the four followers do.
+    // These followers form a majority together with the leader.
     let followers_needed = followers.len().div_ceil(2);
     loop {
         client.read_exact(&mut change)?;
@@ -86,7 +82,6 @@ fn lead(mut client: TcpStream, followers: Vec<TcpStream>, log: &File) -> io::Res
             *count += 1;
         }
         store(log, &change)?;
-        // A follower has stored this change when it has no unconfirmed changes left. Slower followers confirm later.
         while unconfirmed.iter().filter(|count| **count == 0).count() < followers_needed {
             receive_confirmations(&followers, &mut unconfirmed)?;
         }
@@ -94,7 +89,6 @@ fn lead(mut client: TcpStream, followers: Vec<TcpStream>, log: &File) -> io::Res
     }
 }
 
-/// Waits until a follower responds, and reads one confirmation from each follower that has sent one.
 fn receive_confirmations(followers: &[TcpStream], unconfirmed: &mut [usize]) -> io::Result<()> {
     let mut polled: Vec<_> = followers.iter().map(|follower| PollFd::new(follower, PollFlags::IN)).collect();
     rustix::io::retry_on_intr(|| poll(&mut polled, None))?;

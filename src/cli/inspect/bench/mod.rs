@@ -1,9 +1,7 @@
 //! `keelfs bench`: how fast a directory is, and what the disk and the network of this machine allow.
 //!
 //! The [`operations`] use ordinary system calls, so the directory may be on any file system. With `--compare`, each
-//! operation runs on one directory after the other, so that both meet the same load of the machine. For context, the
-//! subcommand also measures a disk sync, a round trip to each node, and the [`floor`]: the least time that a durable
-//! change can take, in a bare model of replication with all nodes on this machine.
+//! operation runs on one directory after the other, so that both meet the same load of the machine.
 
 mod chart;
 mod floor;
@@ -27,7 +25,7 @@ use std::time::{Duration, Instant};
 
 /// How often a disk sync and a round trip are measured. The fastest time counts.
 const TRIES: usize = 10;
-/// The floor is measured with as many nodes as have responded. This is their number if none has, as without a cluster.
+/// The number of nodes for the [`floor`], if none has responded.
 const DEFAULT_NODES: usize = 5;
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -40,7 +38,6 @@ pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
     };
     let nodes = if round_trip_ms.is_empty() { DEFAULT_NODES } else { round_trip_ms.len() };
 
-    // The measurements block, so they get a thread. A signal tells that thread to stop.
     let is_stopped = Arc::new(AtomicBool::new(false));
     let mut measuring = tokio::task::spawn_blocking({
         let directories = directories.clone();
@@ -59,7 +56,6 @@ pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
             measuring.await
         }
     };
-    // The outer error is a panic of the thread, and the inner one is a failed operation.
     let (operations, floor) = measured.context(|| "cannot measure".into())??;
     if is_stopped.load(Ordering::Relaxed) {
         return Err(ExitError::failed("interrupted; the files of the benchmark are removed"));
@@ -74,7 +70,7 @@ pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
     output.show(&report, || report::text(&report, &directories))
 }
 
-/// Runs each operation in each directory, for `duration` each. If `is_stopped` is set, the results are incomplete.
+/// If `is_stopped` is set, the results are incomplete.
 fn measure(directories: &[PathBuf], duration: Duration, is_stopped: &AtomicBool) -> ExitResult<Vec<OperationRates>> {
     let work_directories: Vec<WorkDirectory> =
         directories.iter().map(|directory| WorkDirectory::new(directory)).collect::<ExitResult<_>>()?;
@@ -98,14 +94,12 @@ fn measure(directories: &[PathBuf], duration: Duration, is_stopped: &AtomicBool)
     Ok(results)
 }
 
-/// Measures the floor on the local disk, in the directory [`DISK`]. `None`: that has failed.
 fn measure_floor(nodes: usize, duration: Duration, is_stopped: &AtomicBool) -> Option<Floor> {
     let time = TimeLimit { end: Instant::now() + duration, is_stopped };
     let per_change = floor::measure(Path::new(DISK), nodes, &time).ok()?;
     Some(Floor { nodes, ms: per_change.as_secs_f64() * 1000.0 })
 }
 
-/// The time of the fastest synced write to the local disk, in milliseconds. `None`: no write has succeeded.
 fn disk_sync_ms() -> Option<f64> {
     let work = WorkDirectory::new(Path::new(DISK)).ok()?;
     let mut times = Vec::new();
@@ -119,7 +113,6 @@ fn disk_sync_ms() -> Option<f64> {
     fastest_ms(&times)
 }
 
-/// The time of a request to each node that responds, in milliseconds.
 async fn round_trips(remote: &RemoteArgs) -> BTreeMap<NodeId, f64> {
     // Without a cluster, the directories are measured all the same.
     let Ok(remote) = find::cluster(remote) else { return BTreeMap::new() };

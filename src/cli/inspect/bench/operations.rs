@@ -1,7 +1,4 @@
 //! What `keelfs bench` measures: the operations that most programs wait for.
-//!
-//! Most operations repeat one step until their time is over, and return how much they have done. The caller divides
-//! that by the time taken. All operations run in one [`WorkDirectory`], in the order of [`OPERATIONS`].
 
 use keelfs_machine::error::{Context, ExitResult};
 use rustix::fs::{FlockOperation, flock};
@@ -12,20 +9,19 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// How many small files are created. The number is fixed, and does not depend on how many a file system can create in
-/// time: a smaller directory would make the later operations faster, and so distort a comparison.
+/// The number of small files is fixed, and does not depend on how many a file system can create in time: a smaller
+/// directory would make the later operations faster.
 const FILES: usize = 500;
 pub const FILE_BYTES: usize = 4096;
 /// The largest size of the large file.
 const LARGE_MIB: usize = 256;
 
-/// The name of the operation whose time the report compares with the [least possible time](super::floor).
+/// The report compares this operation with the [floor](super::floor).
 pub const DURABLE_CHANGE: &str = "write and sync 4 KiB";
 
-/// One measured operation. `run` repeats it, and returns how many units it has done.
+/// `run` repeats the operation, and returns how many units it has done.
 pub struct Operation {
     pub name: &'static str,
-    /// What `run` counts.
     pub unit: &'static str,
     pub run: fn(&WorkDirectory, &TimeLimit) -> io::Result<usize>,
 }
@@ -66,10 +62,8 @@ pub const OPERATIONS: [Operation; 16] = [
     Operation { name: "commit, as SQLite", unit: "commits", run: commit },
 ];
 
-/// How long an operation may run.
 pub struct TimeLimit<'t> {
     pub end: Instant,
-    /// Set when a signal interrupts the benchmark.
     pub is_stopped: &'t AtomicBool,
 }
 
@@ -89,7 +83,6 @@ impl TimeLimit<'_> {
     }
 }
 
-/// A new directory for the files of the benchmark, removed at the end.
 pub struct WorkDirectory {
     path: PathBuf,
 }
@@ -101,13 +94,11 @@ impl WorkDirectory {
         Ok(WorkDirectory { path })
     }
 
-    /// The path of one of the small files. After the last file, the numbers begin again with the first.
     fn file(&self, number: usize) -> PathBuf {
         self.path.join(format!("f{}", number % FILES))
     }
 
-    /// Calls `step` for each of the small files, and returns their number. This goes on when the time is over, because
-    /// later operations expect that all files were handled. Only a signal stops it, and then the result is not used.
+    /// This goes on when the time is over, because later operations expect that all files were handled.
     fn each_file(&self, time: &TimeLimit, step: impl Fn(PathBuf) -> io::Result<()>) -> io::Result<usize> {
         for number in 0..FILES {
             if time.is_stopped.load(Ordering::Relaxed) {
@@ -118,8 +109,6 @@ impl WorkDirectory {
         Ok(FILES)
     }
 
-    /// Overwrites the first 4 KiB of a file, and syncs them. This is the step of [`DURABLE_CHANGE`], and also measures
-    /// the local disk.
     pub fn write_synced(&self) -> io::Result<()> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(self.path.join("synced"))?;
         file.write_all_at(&[1; FILE_BYTES], 0)?;
@@ -129,7 +118,6 @@ impl WorkDirectory {
 
 impl Drop for WorkDirectory {
     fn drop(&mut self) {
-        // A failure is ignored. The user can recognize the leftover directory by its name, `.keelfs-bench-…`.
         let _ = fs::remove_dir_all(&self.path);
     }
 }
@@ -165,7 +153,6 @@ fn lock(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     })
 }
 
-/// Renames one file back and forth.
 fn rename(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let names = [work.file(0), work.path.join("renamed")];
     let steps = time.repeat(|step| fs::rename(&names[step % 2], &names[(step + 1) % 2]))?;
@@ -176,7 +163,6 @@ fn rename(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     Ok(steps)
 }
 
-/// Writes at least one MiB, and then more until the file has [`LARGE_MIB`] or the time is over.
 fn write_large(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let mut file = File::create_new(work.path.join("large"))?;
     let mebibyte = vec![7; 1 << 20];
@@ -189,7 +175,6 @@ fn write_large(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     Ok(written)
 }
 
-/// Reads one MiB in each step. At the end of the file, it opens the file again to start over.
 fn read_large(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let mut buffer = vec![0; 1 << 20];
     let mut file = File::open(work.path.join("large"))?;
@@ -202,7 +187,6 @@ fn read_large(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     })
 }
 
-/// Creates directories of ten files each, and sets the time and the mode of each file, as tar does.
 fn unpack(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let files = time.repeat(|step| {
         let directory = work.path.join(format!("tree{}", step / 10));
@@ -214,13 +198,12 @@ fn unpack(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
         file.set_modified(std::time::UNIX_EPOCH)?;
         file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))
     })?;
-    // With write-behind, the changes may still be queued. The sync makes sending them a part of the measured time.
+    // With write-behind, the changes may still be queued, and sending them must be measured too.
     File::open(&work.path)?.sync_all()?;
     Ok(files)
 }
 
-/// Opens a file, appends one line and closes it in each step, as `>>` in a shell does. One sync at the end makes the
-/// measured time include the lines that are still queued or cached.
+/// Appends as `>>` in a shell does. The final sync makes the time include the lines that are still queued or cached.
 fn append(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let open = || OpenOptions::new().append(true).create(true).open(work.path.join("log"));
     let lines = time.repeat(|_| open()?.write_all(b"a line\n"))?;
@@ -228,7 +211,7 @@ fn append(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     Ok(lines)
 }
 
-/// Imitates a commit of SQLite with a rollback journal: three pages go to the journal, and then to the database.
+/// Imitates a commit of SQLite with a rollback journal.
 fn commit(work: &WorkDirectory, time: &TimeLimit) -> io::Result<usize> {
     let database = File::create_new(work.path.join("database"))?;
     let journal = work.path.join("journal");

@@ -18,39 +18,31 @@ pub struct Report {
     pub machine: Hardware,
 }
 
-/// The result of one operation.
 #[derive(Debug, Serialize)]
 pub struct OperationRates {
     pub name: &'static str,
-    /// What is counted.
     pub unit: &'static str,
     /// The rate in each directory, in the order of [`Report::directories`].
     pub per_second: Vec<f64>,
 }
 
-/// The times of this machine's disk and network, which limit how fast any replicated file system can be on it.
 #[derive(Debug, Serialize)]
 pub struct Hardware {
-    /// The time of a synced write of 4 KiB. `None`: it could not be measured in [`DISK`].
+    /// The time of a synced write of 4 KiB.
     pub disk_sync_ms: Option<f64>,
-    /// The time of a request to each node. Empty if no cluster was found.
     pub round_trip_ms: BTreeMap<NodeId, f64>,
-    /// `None`: the floor could not be measured in [`DISK`].
     pub floor: Option<Floor>,
 }
 
-/// The *floor*: the least time that a durable change can take in a cluster of `nodes` nodes that all run on this
-/// machine. It is measured with a [bare model of replication](super::floor), without keelfs.
+/// The result of measuring the [floor](super::floor).
 #[derive(Debug, Serialize)]
 pub struct Floor {
     pub nodes: usize,
     pub ms: f64,
 }
 
-/// A table of the rates in one or two directories, followed by the times of the hardware.
 pub fn text(report: &Report, directories: &[PathBuf]) -> String {
-    // Each directory has a column, headed by its path. Without a second directory, the second column has only dashes,
-    // and `columns` leaves it out.
+    // `columns` leaves out a second column that has only dashes.
     let heads =
         [0, 1].map(|column| directories.get(column).map_or("-".into(), |path| for_stdout(path.as_os_str().as_bytes())));
     let rows = report.operations.iter().map(|operation| {
@@ -70,7 +62,6 @@ pub fn text(report: &Report, directories: &[PathBuf]) -> String {
         lines.push("A change waits for at least one sync and two requests in sequence.".into());
     }
 
-    // Compare the time of a durable change in the first directory with the floor.
     let change = report.operations.iter().find(|operation| operation.name == DURABLE_CHANGE);
     if let (Some(Floor { nodes, ms }), Some(change)) = (&report.machine.floor, change) {
         let change_ms = 1000.0 / change.per_second[0];
@@ -83,8 +74,7 @@ pub fn text(report: &Report, directories: &[PathBuf]) -> String {
     lines.join("\n")
 }
 
-/// Formats a rate with commas between the thousands. A rate below 100 gets decimals, so that three digits are shown:
-/// `9.50`, `12.3`, `999`, `1,000`.
+/// Formats a rate with at least three digits: `9.50`, `12.3`, `999`, `1,000`.
 pub fn number(value: f64) -> String {
     let decimals = match value {
         ..10.0 => 2,

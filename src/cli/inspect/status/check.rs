@@ -1,13 +1,6 @@
 //! `keelfs status --check` and `--wait`: the verdict for monitoring systems, cron and scripts.
 //!
-//! Both reduce the state of the cluster to a [`Verdict`]. `--check` prints one verdict, and `--wait` repeats the check
-//! until all nodes are ready. A cluster that does not answer is a verdict too, and no error: monitoring needs a result
-//! most when everything hangs.
-//!
-//! cron mails whatever a check prints. So `--check --news FILE` prints only if there is *news*: a problem has appeared
-//! or ended since the last printed verdict. Several checks (`--after`) must see such a change before it is news. A
-//! daily reminder of a lasting problem is news too. Between runs, FILE keeps the last printed problems, and a count of
-//! the checks that have seen each change.
+//! A cluster that does not answer is a verdict too, and no error: monitoring needs a result most when everything hangs.
 
 use super::message::{self, ProblemText};
 use super::mounts;
@@ -28,14 +21,12 @@ use tokio::time::{sleep, timeout};
 
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a check looks at.
 #[derive(Clone, Copy)]
 enum Scope {
     Nodes,
     NodesAndLocalMounts,
 }
 
-/// The result of one check of the cluster.
 #[derive(Serialize)]
 struct Verdict {
     state: ClusterHealth,
@@ -50,14 +41,12 @@ struct Verdict {
 }
 
 impl Verdict {
-    /// Checks the cluster. This takes at most nine tenths of the timeout, so that the caller still has time for the
-    /// file of `--news`.
+    /// Takes at most nine tenths of the timeout, so that the caller still has time for the file of `--news`.
     async fn of(args: &RemoteArgs, scope: Scope) -> ExitResult<Verdict> {
-        // The requests get only eight tenths of the timeout, so that they fail first: their errors say more than `late`
-        // below does.
+        // The requests must fail first, because their errors say more than `late` below does.
         let shortened = RemoteArgs { timeout: args.timeout / 10 * 8, ..args.clone() };
         let ask_cluster = async {
-            // Finding the cluster looks up names and reads files, and both can hang. So it gets its own thread.
+            // Finding the cluster looks up names and reads files, and both can hang.
             let joined = spawn_blocking(move || find::cluster(&shortened)).await;
             let remote = joined.context(|| "cannot find the cluster".into())??;
             match scope {
@@ -68,9 +57,8 @@ impl Verdict {
         let late = ExitError::failed(format!("the nodes have not answered within {}", duration(args.timeout)));
         let overview = timeout(args.timeout / 10 * 9, ask_cluster).await.unwrap_or(Err(late))?;
 
-        // `unready` marks a voter on which the majority cannot rely.
         let is_ready = |Member { unready, report, .. }: &Member| !unready && report.mount_failure.is_none();
-        // Some faults show only in a node's metrics. So a node that has not sent them is not known to be ready.
+        // Some faults show only in a node's metrics.
         let has_all_metrics = overview.problems.iter().all(|problem| problem.name != "no-metrics");
         // Without a link between two nodes, the majority may depend on a third.
         let has_all_links = overview.problems.iter().all(|problem| problem.name != "link-down");
@@ -99,7 +87,7 @@ impl Verdict {
         output.show(self, || message::complete(self.state, &self.summary, &Vec::from_iter(&self.texts)))
     }
 
-    /// Prints the short form for `--news`. `order` has the positions of the problems, the newest first.
+    /// `order` has the positions of the problems, the newest first.
     fn print_news(&self, order: &[usize], output: Output) -> ExitResult {
         let texts: Vec<&ProblemText> = order.iter().map(|position| &self.texts[*position]).collect();
         output.show(self, || message::short(self.state, &self.summary, &texts))
@@ -114,9 +102,8 @@ fn text_of(overview: &Overview, problem: &Problem) -> ProblemText {
     ProblemText { what, advice: problem.advice.clone() }
 }
 
-/// `--check`. Monitoring systems expect the exit code 1 for a warning, and 2 for anything worse. [`Exit::Failed`] and
-/// [`Exit::Usage`] are used here only because they have these numbers. If the verdict is the reason for the exit code,
-/// the error has no message of its own.
+/// Monitoring systems expect the exit code 1 for a warning, and 2 for anything worse. [`Exit::Failed`] and
+/// [`Exit::Usage`] are used here only because they have these numbers.
 pub async fn check(args: StatusArgs, output: Output) -> ExitResult {
     match report(args, output).await {
         Ok(ClusterHealth::Healthy) => Ok(()),
@@ -126,8 +113,8 @@ pub async fn check(args: StatusArgs, output: Output) -> ExitResult {
     }
 }
 
-/// Checks the cluster, prints the verdict, and returns its state for the exit code. With `--news` and no news, this
-/// prints nothing, and returns the state of the last printed verdict. So the exit code changes only with a message.
+/// With `--news` and no news, this prints nothing, and returns the state of the last printed verdict. So the exit code
+/// changes only with a message.
 async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Output) -> ExitResult<ClusterHealth> {
     let begun = Instant::now();
     let verdict = Verdict::of(&remote, Scope::NodesAndLocalMounts).await.unwrap_or_else(Verdict::without_answer);
@@ -136,7 +123,7 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
         return Ok(verdict.state);
     };
 
-    // If the file cannot be read or written, the verdict is printed in any case, so that the error does not hide it.
+    // An error of the file must not hide the verdict.
     let deadline = begun + remote.timeout;
     let mut history = match use_file(&file, deadline, CheckHistory::load) {
         Ok(history) => history,
@@ -146,7 +133,7 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
             return Err(why);
         }
     };
-    // The order of the problems depends on their counts, which `observe` clears if there is news. So take it first.
+    // The order depends on the counts, which `observe` clears if there is news.
     let order = history.newest_first(&verdict.problems);
     let has_news = history.observe(verdict.state, &verdict.problems, after);
     if has_news {
@@ -155,7 +142,6 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
 
     let state = history.state;
     let saved = use_file(&file, deadline, move |file| history.save(file));
-    // If there was news, the verdict is printed already.
     if saved.is_err() && !has_news {
         verdict.print_news(&order, output)?;
     }
@@ -163,8 +149,7 @@ async fn report(StatusArgs { news, after, remote, .. }: StatusArgs, output: Outp
     Ok(state)
 }
 
-/// Runs `work` on the file of `--news` until the deadline at most, because the file may be on a disk or a mount that
-/// hangs.
+/// The file of `--news` may be on a disk or a mount that hangs.
 fn use_file<T: Send + 'static>(
     file: &Path,
     deadline: Instant,
@@ -179,17 +164,13 @@ fn use_file<T: Send + 'static>(
 /// or an upgrade.
 pub async fn wait(args: &RemoteArgs, limit: Duration, output: Output) -> ExitResult {
     let begun = Instant::now();
-    // Two checks in a row must succeed, because a single one can miss the shutdown of a machine with release 0.10.0
-    // or earlier:
-    //
-    // 1. While its mounts stop, the machine holds a session that announces its shutdown. Its node counts as not ready.
-    // 2. The machine closes that session. Its node still runs, and for a moment looks ready.
-    // 3. The machine opens another such session before it stops the node, which again counts as not ready.
+    // Two checks in a row must succeed, because a single one can miss the shutdown of a machine with release 0.10.0 or
+    // earlier. Such a machine closes the intent for its mounts before it opens that for its node, and looks ready in
+    // between.
     let mut were_all_ready = false;
     let mut has_told_why = false;
     loop {
         let verdict = match Verdict::of(args, Scope::Nodes).await {
-            // Waiting does not mend a usage error, as when no cluster is named. After any other error, try again.
             Err(why) if why.exit == Exit::Usage => return Err(why),
             found => found.unwrap_or_else(Verdict::without_answer),
         };

@@ -1,8 +1,7 @@
 //! The text of `keelfs status --check`.
 //!
-//! A phone shows only the beginning of a message, and the monitoring system Nagios only its first line. So the
-//! *verdict*, such as "needs attention", and one problem come first. The *summary*, which repeats the verdict and adds
-//! the figures of the cluster, comes last:
+//! A phone shows only the beginning of a message, and Nagios only its first line. So the verdict and one problem come
+//! first, and the summary last:
 //!
 //! ```text
 //! needs attention; node 3 (keel3): connection refused; start its machine, or run `keelfs doctor` there
@@ -13,18 +12,16 @@
 use keelfs_base::text::printable;
 use keelfs_monitor::health::ClusterHealth;
 
-/// The longest message of `--news`, the flag for messages that a script forwards to the cluster's owner. The push
-/// service ntfy turns a message of more than 4,096 bytes into an attachment, and the script may add an error to it.
+/// The push service ntfy turns a message of more than 4,096 bytes into an attachment, and the script that forwards the
+/// message may add an error to it.
 pub const NEWS_BYTES_MAX: usize = 3500;
 /// In a message of `--news`, the summary and the description of each problem are cut to this length, because they may
 /// list many names.
 const PART_BYTES_MAX: usize = 700;
-/// Advice is never cut, because half a command may mean something else. Advice longer than this is replaced by
-/// [`SEE_STATUS`].
+/// Advice is never cut, because half a command may mean something else. Longer advice is replaced by [`SEE_STATUS`].
 const ADVICE_BYTES_MAX: usize = 2 * PART_BYTES_MAX;
 const SEE_STATUS: &str = "see `keelfs status`";
 
-/// The text of a problem.
 pub struct ProblemText {
     /// What is wrong, with the name of the problem's node.
     pub what: String,
@@ -43,7 +40,6 @@ impl ProblemText {
     }
 }
 
-/// The message with all problems in full.
 pub fn complete(state: ClusterHealth, summary: &str, problems: &[&ProblemText]) -> String {
     let lines = problems.iter().map(|problem| problem.line()).collect();
     compose(state, escaped(summary), lines)
@@ -68,8 +64,7 @@ pub fn short(state: ClusterHealth, summary: &str, problems: &[&ProblemText]) -> 
     compose(state, summary, lines)
 }
 
-/// Joins the summary and the lines of the problems. The problems of a healthy cluster are only notices, so there the
-/// summary comes first.
+/// The problems of a healthy cluster are only notices, so there the summary comes first.
 fn compose(state: ClusterHealth, summary: String, lines: Vec<String>) -> String {
     let problems = lines.join("\n");
     match state {
@@ -79,8 +74,7 @@ fn compose(state: ClusterHealth, summary: String, lines: Vec<String>) -> String 
     }
 }
 
-/// Escapes unprintable characters and `|`. Nagios takes what follows a `|` for performance data, and the names of files
-/// and machines may contain one.
+/// Nagios takes what follows a `|` for performance data, and the names of files and machines may contain one.
 fn escaped(text: &str) -> String {
     printable(text.as_bytes()).replace('|', r"\x7c")
 }

@@ -1,8 +1,5 @@
 //! `keelfs status`: a table of the nodes, followed by the problems of the cluster. `keelfs cluster` prints the same
 //! table.
-//!
-//! Without flags, the subcommand fails only if there is no majority. The flags `--check` and `--wait` are handled in
-//! [`check`], and their text is composed in [`message`]. [`news`] decides when `--check --news` prints.
 
 mod check;
 mod message;
@@ -23,7 +20,6 @@ use keelfs_net::is_revocation;
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Format the reports as a table. A missing value is a dash, and [`columns`] leaves out a column that has only dashes.
 pub fn table(reports: &[NodeReport]) -> String {
     let heads = [
         "NODE",
@@ -42,7 +38,7 @@ pub fn table(reports: &[NodeReport]) -> String {
         "SCRUBBED",
         "FREE",
     ];
-    // The versions are shown only if they differ: during an upgrade, the user wants to know which nodes are done.
+    // During an upgrade, the user wants to know which nodes are done.
     let versions: BTreeSet<_> = reports.iter().filter_map(|report| report.version.as_ref()).collect();
     let with_version = versions.len() > 1;
     // The hash changes with each entry. So the hash of a node that has applied fewer entries would look like damage.
@@ -69,7 +65,6 @@ fn row(report: &NodeReport, with_version: bool, with_hash: bool) -> [String; 15]
         or_dash(report.last_log),
         or_dash(report.applied),
         or_dash(report.lag),
-        // The column `START`: how often the node has started.
         or_dash(report.incarnation),
         or_dash(hash),
         if report.storage_full == Some(true) { "full".into() } else { "-".into() },
@@ -80,7 +75,6 @@ fn row(report: &NodeReport, with_version: bool, with_hash: bool) -> [String; 15]
     ]
 }
 
-/// `keelfs status`
 pub async fn status(args: StatusArgs, output: Output) -> ExitResult {
     match args.wait {
         Some(limit) => check::wait(&args.remote, limit, output).await,
@@ -98,16 +92,13 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
 
     for problem in &overview.problems {
         match problem.severity {
-            // Without a majority, the error at the end of this subcommand says that no file can be read or changed.
-            // A critical problem means the same, and is not printed as well.
+            // The error at the end of this subcommand says the same.
             Severity::Critical if !has_majority => {}
             Severity::Critical | Severity::Warning => warn(&overview.describe(problem)),
-            // A health probe that cron runs mails whatever is on standard error. A notice can wait, and must cause no
-            // such mail, so it goes to standard output.
+            // cron mails what a health probe prints on standard error. A notice must cause no such mail.
             Severity::Notice => output.print_text(&overview.describe(problem))?,
         }
     }
-    // If nodes are down in a trial cluster, one that `keelfs cluster` runs on this machine, tell how to start them.
     if !reports.iter().all(NodeReport::responds)
         && let Some(trial) = remote.cluster().await.ok().and_then(running_cluster)
         && let Some(advice) = restart_advice(&trial, &reports)
@@ -121,13 +112,11 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
     show_awaited_delegations(&remote, output).await?;
     turns::show(&remote, &reports, output).await?;
     for report in &reports {
-        // A node that is catching up tells how far it has come.
         if let Some(progress) = report.progress() {
             output.print_text(&format!("{} is {progress}", report.label()))?;
         }
     }
     for report in &reports {
-        // A witness tells how much data it keeps for data nodes that are away.
         if let Some(kept_data) = report.witness.as_ref().and_then(WitnessReport::burden) {
             output.print_text(&format!("{} is a witness, and {kept_data}", report.label()))?;
         }
@@ -135,10 +124,10 @@ async fn show(args: &RemoteArgs, output: Output) -> ExitResult {
     output.print_text(&overview.summary)
 }
 
-/// Prints the delegations for which other clients wait. If a mount dies while it holds a delegation, programs on other
-/// mounts wait for those files, and get at most an error number. This output tells their user the reason.
+/// If a borrower dies, programs on other mounts wait for its files, and get at most an error number. This output tells
+/// their user the reason.
 async fn show_awaited_delegations(remote: &Remote, output: Output) -> ExitResult {
-    // This output is only a hint, so `keelfs status` does not fail if the delegations cannot be fetched.
+    // This output is only a hint, so a failure is ignored.
     let Ok(tree) = remote.tree().await else { return Ok(()) };
     for delegation in tree.ask(keelfs_proxy::ask::delegations()).await.unwrap_or_default() {
         if let Some(path) = delegation.awaited.as_deref().map(for_stdout) {
@@ -152,8 +141,8 @@ async fn show_awaited_delegations(remote: &Remote, output: Output) -> ExitResult
 }
 
 fn no_majority(reports: &[NodeReport]) -> ExitError {
-    // If this machine's certificate is revoked, this machine's own node still answers, but the other nodes refuse the
-    // certificate. Those nodes may well have a majority, so the usual advice to recover the cluster would be wrong.
+    // If this machine's certificate is revoked, only its own node still answers. The other nodes may well have a
+    // majority, so the usual advice to recover the cluster would be wrong.
     if let Some(why) = reports.iter().filter_map(|report| report.error.as_ref()).find(|why| is_revocation(why)) {
         return ExitError::new(Exit::Unavailable, format!("no majority accepts this machine: {why}"));
     }

@@ -25,19 +25,16 @@ use std::path::PathBuf;
 use tokio::task::spawn_blocking;
 use uuid::Uuid;
 
-/// A mount that does not work.
 struct FailedMount {
     path: PathBuf,
     why: &'static str,
 }
 
-/// The cluster that the user has named.
 struct NamedCluster {
     id: Uuid,
     members: NodeList,
 }
 
-/// The state of the cluster, with a problem for each mount of this machine that does not work.
 pub async fn overview_with_local_mounts(args: &RemoteArgs, remote: &Remote) -> ExitResult<Overview> {
     let (answered, failed) = tokio::join!(overview_with_mounts(remote), find_failed(args, remote));
     let (mut overview, has_majority) = answered?;
@@ -48,7 +45,6 @@ pub async fn overview_with_local_mounts(args: &RemoteArgs, remote: &Remote) -> E
     Ok(overview)
 }
 
-/// Tries the mounts, all at the same time.
 async fn find_failed(args: &RemoteArgs, remote: &Remote) -> Vec<FailedMount> {
     if is_remounting() {
         return Vec::new();
@@ -98,7 +94,6 @@ fn try_mount(mount: MountInfo) -> Option<FailedMount> {
     Some(FailedMount { path: mount.path, why })
 }
 
-/// Adds a problem for each failed mount, unless a node of this machine has reported that mount.
 fn add_problems(overview: &mut Overview, failed: Vec<FailedMount>) {
     // All machines may send their messages to one address.
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();

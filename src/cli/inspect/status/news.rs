@@ -4,9 +4,9 @@
 //! should cause one, and the node's return another. So a check prints only if a change has lasted for several checks.
 //! Checks are counted instead of minutes, because a wrong clock must not silence them.
 //!
-//! A *difference* is a problem that has appeared or vanished since the last message. Each difference has a *count* of
-//! the checks that have seen it. When a count reaches a threshold, the check has *news*: it prints a message, and all
-//! counts start over. Each check is a new process, so FILE keeps the counts. Here the threshold is 4:
+//! A *difference* is a problem that has appeared or vanished since the last message. FILE keeps a count of the checks
+//! that have seen each difference. When a count reaches a threshold, the check has *news*: it prints a message, and all
+//! counts start over. Here the threshold is 4:
 //!
 //! ```text
 //! check            1     2     3     4        5     6     7     8     9
@@ -15,9 +15,7 @@
 //! message                            "down"                           "healthy"
 //! ```
 //!
-//! Check 5 finds what the message of check 4 has told, and so sees no difference.
-//!
-//! A *notice* is a problem of the lowest severity. It is not counted, and so never causes a message.
+//! A notice is not counted, and so never causes a message.
 
 use keelfs_machine::error::{Context, ExitError, ExitResult};
 use keelfs_monitor::health::{ClusterHealth, Problem, Severity};
@@ -32,15 +30,14 @@ const REMINDER_CHECKS: u32 = 24 * 60;
 /// A larger file is taken for some other file that the user has named by mistake.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// What the file of `--news` remembers of the earlier checks. It is stored as JSON, so a new field needs a default.
+/// The content of FILE. It is stored as JSON, so a new field needs a default.
 #[derive(Default, Serialize, Deserialize)]
 pub struct CheckHistory {
     /// The health of the cluster according to the last message.
     pub state: ClusterHealth,
-    /// The problems of the last message, each by the [key](keys) that identifies it from one check to the next.
+    /// The [keys] of the problems of the last message.
     told: BTreeSet<String>,
-    /// A count for each *difference* from the last message, by the problem's key. A problem that is not in `told` is
-    /// *new*, and counts the checks that have found it. A problem in `told` counts the checks that have not found it.
+    /// The count of each difference, by the problem's key. A problem that is not in `told` is *new*.
     differences: BTreeMap<String, u32>,
     /// The number of checks since the last message.
     silent_checks: u32,
@@ -64,25 +61,21 @@ impl CheckHistory {
         fs::write(file, serde_json::to_vec(self).context(action)?).context(action)
     }
 
-    /// The order in which a message shows these problems, as positions in the slice. New problems come before all
-    /// others, and within each of the two groups the worst severity comes first. Among equally severe new problems, the
-    /// one with the highest count comes first, because that one has caused the message.
+    /// The order in which a message shows these problems, as positions in the slice. Among equally severe new problems,
+    /// the one with the highest count comes first, because that one has caused the message.
     pub fn newest_first(&self, problems: &[Problem]) -> Vec<usize> {
         let keys = keys(problems);
         let mut positions: Vec<usize> = (0..problems.len()).collect();
         positions.sort_by_key(|position| {
-            // A notice has no key, and is never new.
             let key_if_new = keys[*position].as_ref().filter(|key| !self.told.contains(*key));
             let is_new = key_if_new.is_some();
             let count = key_if_new.and_then(|key| self.differences.get(key).copied());
-            // The lowest value comes first, and the worst `Severity` is the lowest.
             (Reverse(is_new), problems[*position].severity, Reverse(count))
         });
         positions
     }
 
-    /// Counts one check, which has found these problems. Returns whether the caller must print a message: the count of
-    /// a difference has reached `checks_min`, or a reminder is due. That message then counts as the last one.
+    /// Counts one check, and returns whether the caller must print a message. That message then counts as the last one.
     pub fn observe(&mut self, state: ClusterHealth, problems: &[Problem], checks_min: u32) -> bool {
         let present: BTreeSet<String> = keys(problems).into_iter().flatten().collect();
         self.lower_unconfirmed_counts(&present);
@@ -91,7 +84,6 @@ impl CheckHistory {
         }
 
         self.silent_checks = self.silent_checks.saturating_add(1);
-        // A reminder repeats a problem of the last message. If none of those is present, there is nothing to repeat.
         let has_lasting_problem = !self.told.is_disjoint(&present);
         let is_reminder_due = has_lasting_problem && self.silent_checks >= REMINDER_CHECKS;
         let has_news = is_reminder_due || self.differences.values().any(|checks| *checks >= checks_min);
@@ -101,26 +93,22 @@ impl CheckHistory {
         has_news
     }
 
-    /// Lowers the counts of the differences that this check does not confirm. `present` has the keys of its problems.
+    /// A problem may come and go, and the owner must get exactly one message about that. Suppose that a node is always
+    /// down for two checks, and then up for one:
     ///
-    /// A problem may come and go, as when a node crashes again and again. The owner must get exactly one message about
-    /// that. Suppose that the node is always down for two checks, and then up for one:
-    ///
-    /// * Before the message, the problem is new. If its count started over whenever the node is up, it would never
-    ///   reach a threshold of 4. So the count only falls by one: 1, 2, 1, 2, 3, 2, 3, 4.
+    /// * Before the message, a count that started over whenever the node is up would never reach 4. So the count only
+    ///   falls by one: 1, 2, 1, 2, 3, 2, 3, 4.
     /// * After the message, the problem's absence is counted. If the checks at which the node is up could add up, a
     ///   message would call the node healthy. So this count starts over whenever the problem is back.
     fn lower_unconfirmed_counts(&mut self, present: &BTreeSet<String>) {
         let nodes_with_new_problem: BTreeSet<_> = present.difference(&self.told).map(|key| node_of(key)).collect();
         for (key, checks) in &mut self.differences {
             if self.told.contains(key) {
-                // The count is that of the problem's absence, which ends if the problem is back.
                 if present.contains(key) {
                     *checks = 0;
                 }
             } else if !nodes_with_new_problem.contains(&node_of(key)) {
-                // The count is that of a new problem. It falls only if the problem's node has no new problem at all,
-                // because a node that alternates between two problems has not recovered.
+                // A node that alternates between two problems has not recovered.
                 *checks = checks.saturating_sub(1);
             }
         }
@@ -148,7 +136,6 @@ fn keys(problems: &[Problem]) -> Vec<Option<String>> {
     keys
 }
 
-/// The part NODE of a key.
 fn node_of(key: &str) -> Option<&str> {
     key.split(' ').nth(1)
 }

@@ -7,12 +7,11 @@ use keelfs_machine::turn;
 use keelfs_monitor::health::NodeReport;
 use keelfs_monitor::intent::Intent;
 
-/// Prints which machine has the turn, and which machines wait for theirs.
 pub async fn show(remote: &Remote, reports: &[NodeReport], output: Output) -> ExitResult {
-    // This output is only a hint, so `keelfs status` does not fail if the notices cannot be fetched.
+    // This output is only a hint, so a failure is ignored.
     let intents = turn::open_intents(remote).await.unwrap_or_default();
     let intents: Vec<Intent> = intents.into_iter().map(|(_, intent)| intent).collect();
-    // The younger notices that ask for the turn will give up.
+    // The younger intents that ask for the turn will give up.
     let oldest_turn = intents.iter().find(|intent| matches!(intent, Intent::Turn(_)));
     for report in reports {
         if oldest_turn == Some(&Intent::Turn(report.id)) {

@@ -1,8 +1,6 @@
 //! `keelfs top`: the state of all nodes and mounts, live. It shows the same as the status page.
 //!
-//! A task samples the cluster at each interval, and sends each [`Sample`] to the code that prints it. On a terminal,
-//! each sample redraws the screen. Without a terminal, one report is printed, as for a mail. With `--json`, each sample
-//! is one line.
+//! Without a terminal, one report is printed, as for a mail. With `--json`, each sample is one line.
 
 mod screen;
 
@@ -23,15 +21,14 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::sleep;
 
-/// Without a terminal, the one report gives the rates between two samples. This is the time between those samples.
+/// Without a terminal, the one report gives the rates during this time.
 const SINGLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The shortest time between samples. With a shorter interval, the rates would show the work of `top` itself.
+/// With a shorter interval, the rates would show the work of `top` itself.
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 
-/// The state of the cluster at one moment. `None`: no node responds.
+/// `None`: no node responds.
 type Sample = Option<Overview>;
 
-/// `keelfs top`
 pub async fn top(args: TopArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
     remote.check_access().await?;
@@ -48,8 +45,8 @@ pub async fn top(args: TopArgs, output: Output) -> ExitResult {
     }
 }
 
-/// Starts the task that takes the samples. A sample may take seconds when nodes hang, and the terminal must respond
-/// meanwhile. The task runs until the receiver is dropped.
+/// A sample may take seconds when nodes hang, and the terminal must respond meanwhile. The task runs until the receiver
+/// is dropped.
 fn start_sampling(mut watch: Watch, interval: Duration) -> Receiver<Sample> {
     let (sender, receiver) = channel(1);
     tokio::spawn(async move {
@@ -67,7 +64,6 @@ fn start_sampling(mut watch: Watch, interval: Duration) -> Receiver<Sample> {
     receiver
 }
 
-/// Prints each sample as a line of JSON, until the reader of standard output closes its pipe.
 async fn print_json(mut samples: Receiver<Sample>) -> ExitResult {
     while let Some(sample) = samples.recv().await {
         let mut line = serde_json::to_vec(&sample).context(|| "cannot write the result as JSON".into())?;
@@ -81,7 +77,7 @@ async fn print_json(mut samples: Receiver<Sample>) -> ExitResult {
 }
 
 async fn print_once(mut samples: Receiver<Sample>) -> ExitResult {
-    // Skip the first sample. It has no rates, because a rate is the difference between two samples.
+    // The first sample has no rates.
     next_sample(&mut samples).await;
     let Some(overview) = next_sample(&mut samples).await else {
         return Err(ExitError::new(Exit::Unavailable, "no node responds"));
@@ -90,7 +86,6 @@ async fn print_once(mut samples: Receiver<Sample>) -> ExitResult {
     raw(text.as_bytes()).map(drop)
 }
 
-/// Redraws the terminal after each sample and each change of its size, until the user quits or a signal arrives.
 async fn show_live(mut samples: Receiver<Sample>) -> ExitResult {
     let mut signals = Signals::listen()?;
     let mut resized = signal(SignalKind::window_change()).context(|| "cannot listen for signals".into())?;
@@ -110,12 +105,10 @@ async fn show_live(mut samples: Receiver<Sample>) -> ExitResult {
     }
 }
 
-/// Waits for the next sample. If the sampling task has ended, the result is the same as if no node had responded.
 async fn next_sample(samples: &mut Receiver<Sample>) -> Sample {
     samples.recv().await.flatten()
 }
 
-/// The lines that show one sample: the summary, the totals, the tables, and the problems.
 fn lines_of(overview: &Overview) -> Vec<ScreenLine> {
     let colour = match overview.state {
         ClusterHealth::Healthy => Colour::Good,
@@ -127,7 +120,6 @@ fn lines_of(overview: &Overview) -> Vec<ScreenLine> {
         ScreenLine::plain(totals(overview)),
         ScreenLine::plain(""),
     ];
-    // The overview has paths only with `--paths`. Their table then replaces the tables of nodes and clients.
     let tables = match &overview.paths {
         Some(paths) if paths.is_empty() => "no changes are known: there are none, or the certificate is scoped".into(),
         Some(paths) => table_of_paths(paths),
@@ -142,7 +134,6 @@ fn lines_of(overview: &Overview) -> Vec<ScreenLine> {
     lines
 }
 
-/// One line about the whole cluster: how much the nodes do, and what they store.
 fn totals(Overview { rates, storage, .. }: &Overview) -> String {
     let mut parts = Vec::new();
     if let Some(rates) = rates {
@@ -195,7 +186,6 @@ fn node_row(Member { report, name, rates, .. }: &Member) -> [String; 10] {
     [
         report.id.to_string(),
         report.host.clone(),
-        // The name may be empty, and `or_dash` shows an empty text as a dash too.
         or_dash(Some(for_stdout(name.as_bytes()))),
         match report.down_seconds {
             Some(seconds) => format!("down for {}", duration(Duration::from_secs(seconds))),

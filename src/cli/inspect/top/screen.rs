@@ -11,13 +11,10 @@ use tokio::sync::mpsc::{Receiver, channel};
 
 /// Switches to the alternate screen, and hides the cursor.
 const OPEN: &str = "\x1b[?1049h\x1b[?25l";
-/// Undoes [`OPEN`].
 const CLOSE: &str = "\x1b[?25h\x1b[?1049l";
-/// Moves the cursor to the top left corner.
 const HOME: &str = "\x1b[H";
 const CLEAR_REST_OF_ROW: &str = "\x1b[K";
 const CLEAR_REST_OF_SCREEN: &str = "\x1b[J";
-/// Shown in the first row, at the right.
 const HELP: &str = "q: quit";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,12 +38,9 @@ impl ScreenLine {
     }
 }
 
-/// The terminal, set up to be drawn on and to deliver single keys.
 pub struct Screen {
-    /// The terminal's settings before `keelfs top` changed them. `None`: standard input is not a terminal, so nothing
-    /// was changed, and no keys are read.
+    /// `None`: standard input is not a terminal.
     original_settings: Option<Termios>,
-    /// The keys that the user presses.
     keys: Receiver<u8>,
     is_coloured: bool,
 }
@@ -55,7 +49,6 @@ impl Screen {
     pub fn open() -> ExitResult<Screen> {
         let original_settings = tcgetattr(stdin()).ok();
         if let Some(original) = &original_settings {
-            // Deliver each key at once instead of whole lines, and do not echo it.
             let mut settings = original.clone();
             settings.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
             // Ctrl-Z would return to the shell without restoring the terminal. The code 0 disables that key.
@@ -71,7 +64,7 @@ impl Screen {
         Ok(screen)
     }
 
-    /// Waits until the user presses `q`. If no more keys can be read, this waits forever.
+    /// If no more keys can be read, this waits forever.
     pub async fn wait_for_quit_key(&mut self) {
         loop {
             match self.keys.recv().await {
@@ -82,9 +75,8 @@ impl Screen {
         }
     }
 
-    /// Replaces the screen's content by these lines. Long lines are wrapped, and rows beyond the bottom are left out.
     pub fn draw(&self, lines: &[ScreenLine]) -> ExitResult {
-        // A terminal that does not know its size reports 0. Assume the traditional 80 by 24 then.
+        // A terminal that does not know its size reports 0.
         let size = tcgetwinsize(stdout()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 0);
         let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col.into(), size.ws_row.into()));
         raw(frame(lines, columns, rows, self.is_coloured).as_bytes()).map(drop)
@@ -100,13 +92,12 @@ impl Drop for Screen {
     }
 }
 
-/// A channel that is closed from the start.
 fn no_keys() -> Receiver<u8> {
     let (_, receiver) = channel(1);
     receiver
 }
 
-/// Starts a thread that reads the keys from standard input. The thread ends with the process.
+/// The thread ends with the process.
 fn read_keys() -> Receiver<u8> {
     let (sender, receiver) = channel(1);
     std::thread::spawn(move || {
@@ -120,7 +111,6 @@ fn read_keys() -> Receiver<u8> {
     receiver
 }
 
-/// The text and the escape sequences that redraw a screen of this size.
 fn frame(lines: &[ScreenLine], columns: usize, rows: usize, is_coloured: bool) -> String {
     let wrapped = lines.iter().flat_map(|line| wrap(&line.text, columns).into_iter().map(|text| (text, line.colour)));
     let mut frame = String::from(HOME);
@@ -138,7 +128,6 @@ fn frame(lines: &[ScreenLine], columns: usize, rows: usize, is_coloured: bool) -
     }
     frame += CLEAR_REST_OF_SCREEN;
 
-    // If the first row has space for the help and a gap before it, move the cursor to the right end, and show the help.
     let first_width = lines.first().map_or(0, |line| line.text.chars().count());
     let gap = 2;
     if first_width + gap + HELP.len() <= columns {
@@ -147,8 +136,6 @@ fn frame(lines: &[ScreenLine], columns: usize, rows: usize, is_coloured: bool) -
     frame
 }
 
-/// Break a line at spaces, or within a word that is longer than the screen is wide. Further rows are indented, unless
-/// the screen is very narrow.
 fn wrap(text: &str, columns: usize) -> Vec<String> {
     let mut rows = Vec::new();
     let mut rest: Vec<char> = text.chars().collect();
@@ -156,8 +143,7 @@ fn wrap(text: &str, columns: usize) -> Vec<String> {
     while rest.len() > columns {
         // The search includes the first character beyond the row: if that is a space, the word before it just fits.
         let last_space = rest[..=columns].iter().rposition(|character| *character == ' ');
-        // Break at the last space that fits, and drop that space. But a space of the indent does not count: breaking
-        // there would not shorten the rest, and this loop would never end.
+        // Breaking at a space of the indent would not shorten the rest, and this loop would never end.
         let (row_end, next_start) = match last_space {
             Some(space) if space > indent.len() => (space, space + 1),
             _ => (columns, columns),

@@ -1,7 +1,4 @@
 //! `keelfs member add`, `promote` and `replace`: a cluster gets a new member, or a new voter.
-//!
-//! The cluster assigns the id of a new node, never the operator: with a reused id, votes of the former node could be
-//! taken for votes of the new one.
 
 use crate::cli::args::{AddArgs, OneMemberArgs, ReplaceArgs};
 use crate::cli::find;
@@ -14,13 +11,10 @@ use keelfs_net::NodeId;
 use keelfs_raft::{MemberChange, NodeKind, Roster, TargetRole};
 use serde_json::json;
 
-/// `keelfs member add`
 pub(super) async fn add(args: AddArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
-    // `becomes` is the role that the node gets once it has caught up. Without a `kind`, the node is a data node.
     let becomes = if args.learner { TargetRole::Learner } else { TargetRole::Voter };
     let role = NewRole { becomes, kind: args.witness.then_some(NodeKind::Witness) };
-    // `what` names the action in errors.
     let what = format!("add {}", args.address);
     let node = add_member(&remote, &args.address, args.name.unwrap_or_default(), role, &what).await?;
     let nodes = addresses_except(&remote.roster().await?, node);
@@ -29,7 +23,6 @@ pub(super) async fn add(args: AddArgs, output: Output) -> ExitResult {
     })
 }
 
-/// `keelfs member promote`
 pub(super) async fn promote(args: OneMemberArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
     let node = find_member(&remote.roster().await?, &args.member)?;
@@ -37,21 +30,17 @@ pub(super) async fn promote(args: OneMemberArgs, output: Output) -> ExitResult {
     output.show(&json!({ "id": node, "role": "voter" }), || format!("node {node} is a voter"))
 }
 
-/// `keelfs member replace`
 pub(super) async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
-    // This runs on the machine of the new node. `local` has that node's data directory and certificate.
+    // This runs on the machine of the new node.
     let local = find::node(&args.local)?;
     let remote = find::cluster_with_own_keys(&args.remote, &local)?;
     let roster = remote.roster().await?;
     let old = find_member(&roster, &args.member)?;
     let entry = roster.nodes.get(&old).ok_or_else(|| no_member(&roster, old))?;
-    // `answers`: whether the old node has responded to the leader recently. It is `None` if the list of the members,
-    // the roster, does not come from the leader.
     if entry.answers == Some(true) && !args.yes {
         match confirm(&format!("node {old} is running and responds. Replace it anyway?"))? {
             Some(true) => {}
             Some(false) => return Err(ExitError::failed(format!("node {old} was not replaced"))),
-            // There is no terminal to ask.
             None => return Err(ExitError::usage(format!("node {old} is running and responds: confirm with --yes"))),
         }
     }
@@ -61,7 +50,7 @@ pub(super) async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
             check_new_address(&remote, &node_address, Some(old)).await?;
             node_address
         }
-        // The new node takes the old node's address. That needs no check, because the members have already used it.
+        // The old node's address needs no check, because the members have already used it.
         None => entry.member.address.parse().map_err(|_| {
             ExitError::usage(format!("node {old} has no address that the new node could use: give one with --address"))
         })?,
@@ -76,13 +65,11 @@ pub(super) async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
         // The new node is of the same kind as the old one.
         None
     };
-    // `Instead`: once the new node has caught up, it takes the place of the old node, which is removed.
     let role = NewRole { becomes: TargetRole::Instead(old), kind };
     let id = new_node(&remote, &local.data, args.name, &node_address, role, &what).await?;
     show_new_node(&remote, &local, id, output, &format!("it replaces node {old} when it has caught up")).await
 }
 
-/// The addresses of all members but one, in the form of `--node`.
 fn addresses_except(roster: &Roster, except: NodeId) -> String {
     let others = roster.nodes.iter().filter(|(node, _)| **node != except);
     others.map(|(_, entry)| entry.member.address.clone()).collect::<Vec<_>>().join(",")

@@ -1,8 +1,6 @@
 //! `keelfs member move`: gives a member a new address.
 //!
-//! The addresses of the nodes are part of the membership, so a move is a change that the leader makes. The node that
-//! moves may run at its old address, run at the new one already, or be down. If the *roster*, the list of the members,
-//! has the new address already, the subcommand changes nothing and succeeds.
+//! The node that moves may run at its old address, run at the new one already, or be down.
 
 use crate::cli::args::MoveArgs;
 use crate::cli::find;
@@ -20,7 +18,6 @@ use std::time::{Duration, Instant};
 /// How long a node may take to show that it runs.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// `keelfs member move`
 pub(super) async fn move_member(
     MoveArgs { member, address, unchecked, remote }: MoveArgs,
     output: Output,
@@ -31,14 +28,12 @@ pub(super) async fn move_member(
     let entry = roster.nodes.get(&node).ok_or_else(|| no_member(&roster, node))?;
     let has_new_address = |entry: &RosterEntry| entry.member.address.parse().as_ref() == Ok(&address);
     if !has_new_address(entry) {
-        // `check_address` listens on the port of the new address, and has the members connect to it. If the node
-        // already runs at the new address, the port is taken, so that check is skipped.
+        // `check_address` listens on the new port, which is taken if the node already runs there.
         if !unchecked && responds_at(&remote, node, &address).await.is_none() {
             let flag_to_skip_check = "--unchecked";
             check_address(&remote, &address, Some(node), flag_to_skip_check).await?;
         }
         let what = format!("move node {node}");
-        // `place` is the node's new address.
         let moved = change_members(&remote, MemberChange::Move { node, place: address.clone() }, &what).await;
         if let Err(error) = moved {
             // The move may have been made, and only its response lost, for example when the leader fails.
@@ -54,7 +49,6 @@ pub(super) async fn move_member(
     })
 }
 
-/// Looks up `node_address`, and returns the result if `node` runs and responds there.
 async fn responds_at(remote: &Remote, node: NodeId, node_address: &NodeAddress) -> Option<SocketAddr> {
     let address = node_address.looked_up().await.ok()?;
     let status = remote.status_of(address, Instant::now() + RESPONSE_TIMEOUT).await.ok()?;

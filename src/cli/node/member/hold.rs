@@ -1,7 +1,5 @@
-//! `keelfs member hold-format` and `release-format`: set and remove the *hold*, which keeps the leader from raising the
-//! format of the state. While the format stays, the earlier release can still read the data.
-//!
-//! The hold is an extended attribute of the root directory, so these subcommands only set and remove that attribute.
+//! `keelfs member hold-format` and `release-format`: set and remove the hold, which is an extended attribute of the
+//! root directory.
 
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
@@ -16,7 +14,6 @@ use keelfs_net::Keys;
 use keelfs_proxy::Failure;
 use serde_json::json;
 
-/// `keelfs member hold-format`
 pub(super) async fn hold(args: RemoteArgs, output: Output) -> ExitResult {
     let remote = whole_cluster(&args)?;
     let name = FORMAT_HOLD_ATTRIBUTE.into();
@@ -35,7 +32,6 @@ pub(super) async fn hold(args: RemoteArgs, output: Output) -> ExitResult {
     })
 }
 
-/// `keelfs member release-format`
 pub(super) async fn release(args: RemoteArgs, output: Output) -> ExitResult {
     let remote = whole_cluster(&args)?;
     let remove = Command::RemoveXattr { ino: Ino::ROOT, name: FORMAT_HOLD_ATTRIBUTE.into() };

@@ -1,5 +1,4 @@
-//! `keelfs member list` shows the *roster*: the list of the members, as one node knows it. Only the leader's roster
-//! says which members respond.
+//! `keelfs member list`: prints the roster.
 
 use crate::cli::args::RemoteArgs;
 use crate::cli::find;
@@ -9,29 +8,21 @@ use keelfs_net::NodeId;
 use keelfs_raft::{Roster, RosterEntry, TargetRole};
 use serde::Serialize;
 
-/// A row of `member list`.
 #[derive(Debug, Serialize)]
 struct MemberRow {
     pub(super) id: NodeId,
     pub(super) address: String,
     pub(super) name: String,
-    /// `leader`, `voter` or `learner`.
     role: &'static str,
     pub(super) witness: bool,
     /// What a learner becomes once it has caught up.
     becomes: Option<String>,
-    /// How many entries of the leader's log the node may still lack. `None`: the roster is not the leader's, or the
-    /// leader does not know that the node has any entry.
     lag: Option<u64>,
-    /// The cluster knows that the node has the log on its disk up to this index.
     holds: u64,
-    /// How often the node has started. `None`: never.
     incarnation: Option<u64>,
-    /// Whether the node responded to the leader recently. `None`: the roster is not the leader's.
     pub(super) answers: Option<bool>,
 }
 
-/// `keelfs member list`
 pub(super) async fn list(args: RemoteArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args)?;
     let roster = remote.roster().await?;
@@ -50,8 +41,6 @@ fn row(roster: &Roster, witnesses: &[NodeId], id: NodeId, entry: &RosterEntry) -
         (false, true) => "voter",
         (false, false) => "learner",
     };
-    // A node joins as a learner, and `member.becomes` is the role that it gets once it has caught up. The row shows
-    // that role only if a change is still to come. `Instead` makes it a voter, and removes `old` in the same step.
     let becomes = match entry.member.becomes {
         _ if entry.voter => None,
         TargetRole::Learner => None,

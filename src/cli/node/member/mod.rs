@@ -3,9 +3,6 @@
 //! The leader makes all changes, and refuses those that would leave the cluster without a majority. The cluster assigns
 //! the id of a new node, never the operator: with a reused id, votes of the former node could be taken for votes of the
 //! new one.
-//!
-//! Most subcommands begin by asking for the *roster*: the list of the members, as one node knows it. Only the leader's
-//! roster says which members respond.
 
 mod add;
 mod address;

@@ -1,7 +1,4 @@
 //! `keelfs member remove` and `keelfs leave`: remove members, and show how many of the remaining voters may fail.
-//!
-//! The leader refuses a removal that would leave the cluster without a majority. A *roster* is the list of the members,
-//! as one node knows it. Only the leader's roster says which members respond.
 
 use super::address::RESPONSE_TIMEOUT;
 use crate::cli::args::{LeaveArgs, RemoveArgs};
@@ -21,18 +18,16 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How often to ask again after a removal: whether all members respond, and whether the removed node has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a new leader may take to receive a response from all members.
 const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// `keelfs member remove`
 pub(super) async fn remove(args: RemoveArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args.remote)?;
     let roster = remote.roster().await?;
     let mut named = args.members.iter().map(|name| find_member(&roster, name)).collect::<ExitResult<BTreeSet<_>>>()?;
-    // Several nodes can be removed in one step. Both `MemberChange` and the JSON result name one of them, `node`, and
-    // list any others separately. It does not matter which one is `node`.
+    // `MemberChange` and the JSON result name one node, and list any others separately. It does not matter which one is
+    // `node`.
     let node = named.pop_first().ok_or_else(|| ExitError::usage("name the node to remove"))?;
     let others = named;
     let mut json = json!({ "removed": node });
@@ -48,20 +43,17 @@ pub(super) async fn remove(args: RemoveArgs, output: Output) -> ExitResult {
     show_removal(output, json, &lines.join("\n"), remaining.as_ref())
 }
 
-/// `keelfs leave`: removes the node of this machine. The node's data directory says which node that is, and has the
-/// addresses of the members to ask.
+/// Removes the node of this machine.
 pub async fn leave(args: LeaveArgs, output: Output) -> ExitResult {
     let local = find::node(&args.local)?;
     let directory = local.open_node()?;
     let node = directory.node;
     let json = json!({ "left": node, "cluster": directory.cluster });
     let text = format!("node {node} has left cluster {}; {} can be deleted", directory.cluster, local.data.display());
-    // The systemd service runs the node that the installed package's settings file describes. If another node leaves,
-    // such as one named by `--data`, the service must stay.
+    // If another node leaves, such as one named by `--data`, the service must stay.
     let is_node_of_service = || local.settings_of_service().is_some();
     let disable_service = || if is_node_of_service() { manager::disable_node() } else { Ok(()) };
     if directory.removed {
-        // The node is removed already, so only its service is left.
         disable_service()?;
         return show_removal(output, json, &text, None);
     }
@@ -78,7 +70,7 @@ pub async fn leave(args: LeaveArgs, output: Output) -> ExitResult {
     show_removal(output, json, &text, remaining.as_ref())
 }
 
-/// Wait until the removed node ends, which it does when it learns of its removal.
+/// The node ends when it learns of its removal.
 async fn wait_until_ended(remote: &Remote, address: SocketAddr, node: NodeId) {
     let mut progress = Progress::new();
     progress.show(&format!("waiting until node {node} has ended …"));
@@ -90,13 +82,12 @@ async fn wait_until_ended(remote: &Remote, address: SocketAddr, node: NodeId) {
     }
 }
 
-/// Removes `node` and `others` in one step.
 async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) -> ExitResult {
     let roster = remote.roster().await.ok();
     let was_member = roster.as_ref().is_some_and(|roster| roster.nodes.contains_key(&node));
     let all: Vec<String> = [&node].into_iter().chain(&others).map(NodeId::to_string).collect();
     let what = format!("remove node {}", all.join(", "));
-    // Without a roster, the remaining nodes cannot be checked, and only the leader's own checks apply.
+    // Without a roster, only the leader's own checks apply.
     if let Some(mut remaining) = roster {
         remaining.nodes.retain(|id, _| *id != node && !others.contains(id));
         check_remaining(remote, &remaining).await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
@@ -106,23 +97,20 @@ async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) 
         if others.is_empty() { MemberChange::Remove { node } } else { MemberChange::RemoveWith { node, others } };
     let Err(error) = change_members(remote, change, &what).await else { return Ok(()) };
 
-    // A response may be lost, for example when the leader fails. The retry is then refused, because the node is no
-    // longer a member. So an error counts as success if the node was a member before and is not one now. `others` need
-    // no check, because they leave in the same step as `node`.
+    // If a response is lost, the retry is refused, because the node is no longer a member. `others` need no check,
+    // because they leave in the same step as `node`.
     let is_removed = was_member && remote.roster().await.is_ok_and(|roster| !roster.nodes.contains_key(&node));
     if is_removed { Ok(()) } else { Err(error) }
 }
 
 /// Fails if a storage fault or a link makes it unsafe to shrink the cluster to the `remaining` members.
 ///
-/// A node with a *storage fault* cannot use its disk, or lacks a file that it needs to start again. Such a node may
-/// still respond, so the leader, which does not know of the fault, counts it for the remaining majority. Nor does the
-/// leader know the links between other nodes. This check fills only these gaps, and leaves the rest to the leader.
+/// The leader knows neither the storage faults of other nodes nor the links between them. This check fills only these
+/// gaps, and leaves the rest to the leader.
 async fn check_remaining(remote: &Remote, remaining: &Roster) -> Result<(), String> {
     let reports = remote.reports(remaining).await;
     let readiness = Readiness::of(&reports, remaining);
-    // `readiness` divides the voters into those on which a majority can rely, and the `unready` ones. A learner is in
-    // neither group, so its storage fault does not count.
+    // `unready` has only voters, so the fault of a learner does not count.
     let has_faulty_voter =
         reports.iter().any(|report| report.has_storage_fault() && readiness.unready.contains_key(&report.id));
     if (has_faulty_voter || readiness.lacks_link()) && !readiness.has_majority() {
@@ -131,15 +119,14 @@ async fn check_remaining(remote: &Remote, remaining: &Roster) -> Result<(), Stri
     Ok(())
 }
 
-/// Which of the remaining voters are ready, from which follows how many may fail. `None`: no leader has answered.
+/// `None`: no leader has answered.
 ///
-/// If the removed node was the leader, its successor has not heard from all members yet, and would report them as
-/// silent. So this waits a short time for all members to respond.
+/// If the removed node was the leader, its successor would report members as silent until they have responded. So this
+/// waits a short time for them.
 async fn readiness_after_removal(remote: &Remote) -> Option<Readiness> {
     let deadline = Instant::now() + ROSTER_TIMEOUT;
     loop {
         let roster = remote.roster().await.ok()?;
-        // Only the leader's roster has a failure tolerance, which lists the members that do not respond.
         let tolerance = roster.failure_tolerance();
         let all_respond = tolerance.as_ref().is_some_and(|tolerance| tolerance.silent.is_empty());
         if all_respond || Instant::now() >= deadline {
@@ -151,7 +138,6 @@ async fn readiness_after_removal(remote: &Remote) -> Option<Readiness> {
     }
 }
 
-/// Show the removal, and how many more nodes may fail.
 fn show_removal(output: Output, mut json: Value, text: &str, remaining: Option<&Readiness>) -> ExitResult {
     if let Some(remaining) = remaining {
         json["voters"] = remaining.voters().into();
