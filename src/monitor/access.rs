@@ -1,13 +1,8 @@
 //! Who may use the HTTP server of a node or mount.
 //!
-//! If the server listens on a loopback address, only users of this machine can reach it, so a password is optional. But
-//! a foreign web page in the browser of such a user could reach it too, by *DNS rebinding*:
-//!
-//! 1. The user opens a page of `evil.example`, whose owner then makes that name resolve to 127.0.0.1.
-//! 2. The page's script sends a request to `evil.example`. It arrives here, and the script may read the response.
-//!
-//! Such a request has `evil.example` in its `Host` header. So a server on a loopback address accepts only `localhost`
-//! and loopback addresses in that header.
+//! On a loopback address, a password is optional. But a foreign web page in a local browser could reach the server by
+//! DNS rebinding. Such a request has the foreign name in its `Host` header, so the server accepts only `localhost` and
+//! loopback addresses there.
 //!
 //! On any other address, a password is required, unless the operator trusts the network. The connection is not
 //! encrypted. Where others can eavesdrop, the operator should put a reverse proxy with TLS in front of a loopback
@@ -26,7 +21,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use subtle::ConstantTimeEq;
 
-/// The largest size of a password file, including any white space around the password.
+/// The limit includes any white space around the password.
 const PASSWORD_BYTES_MAX: usize = 1024;
 
 /// The password of an HTTP server, for any user name.
@@ -51,7 +46,6 @@ impl Password {
             return Err(bad(format!("other users can read it; run `chmod 600 {}`", path.display())));
         }
         let mut bytes = Vec::new();
-        // Read one byte more than is allowed, to notice a file that is too long.
         file.take(PASSWORD_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| bad(error.to_string()))?;
         match trimmed(&bytes) {
             b"" => Err(bad("the file is empty".into())),
@@ -60,35 +54,30 @@ impl Password {
         }
     }
 
-    /// Whether the value of an `Authorization` header contains this password, in the scheme `Basic`. The time of the
-    /// comparison depends only on the length, so it does not reveal how much of a guess was right.
+    /// The time of the comparison depends only on the length, so it does not reveal how much of a guess was right.
     fn is_in(&self, value: &HeaderValue) -> bool {
         let Some((scheme, encoded)) = value.as_bytes().split_at_checked("Basic ".len()) else { return false };
         if !scheme.eq_ignore_ascii_case(b"Basic ") {
             return false;
         }
         let Ok(credentials) = BASE64_STANDARD.decode(encoded.trim_ascii()) else { return false };
-        // The credentials are `USER:PASSWORD`, and the user name contains no colon.
         let Some(colon) = credentials.iter().position(|byte| *byte == b':') else { return false };
         trimmed(&credentials[colon + 1..]).ct_eq(&self.0).into()
     }
 }
 
-/// The password without white space around it, and without the byte order mark with which some editors begin a file.
-/// The password of a request is trimmed too, because Prometheus sends such a mark from its own password file.
+/// Some editors begin a file with a byte order mark. The password of a request is trimmed too, because Prometheus sends
+/// such a mark from its own password file.
 fn trimmed(password: &[u8]) -> &[u8] {
     password.strip_prefix("\u{feff}".as_bytes()).unwrap_or(password).trim_ascii()
 }
 
-/// Who may use a server.
 #[derive(Clone, Debug)]
 pub struct Access {
     password: Option<Password>,
-    /// The server listens on a loopback address.
     is_local: bool,
 }
 
-/// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refused {
     /// The server listens on a loopback address, but the `Host` header names something else.
@@ -107,7 +96,6 @@ impl Access {
         !self.is_local && self.password.is_none()
     }
 
-    /// Whether the server needs no password only because it listens on a loopback address.
     pub(super) fn relies_on_loopback(&self) -> bool {
         self.is_local && self.password.is_none()
     }
@@ -125,7 +113,6 @@ impl Access {
     }
 }
 
-/// Whether a `Host` header is `localhost` or a loopback address.
 fn is_loopback(host: &HeaderValue) -> bool {
     let Ok(authority) = Authority::try_from(host.as_bytes()) else { return false };
     let host = authority.host();

@@ -1,12 +1,11 @@
-//! Machines tell each other that they are about to stop their nodes. They do so by *notices*: sessions in the cluster
+//! Machines tell each other that they are about to stop their nodes. They do so by *intents*: sessions in the cluster
 //! that have a known label.
 //!
 //! Several machines may shut down at once, and each must know whether the others still need its node for the majority.
-//! So a machine announces each phase of its shutdown by opening a session. For example, while a session with the label
-//! `keel2, process 7, shutdown of node 2` exists, the other machines do not count on node 2. A label has the form
-//! `HOST, process PID, PURPOSE`, and its *purpose* says which [`Intent`] it is.
+//! For example, while a session with the label `keel2, process 7, shutdown of node 2` exists, the other machines do not
+//! count on node 2. A label has the form `HOST, process PID, PURPOSE`.
 //!
-//! A notice is an ordinary session, so all releases can store it, and the notice of a machine that fails expires.
+//! An intent is an ordinary session, so all releases can store it, and the intent of a machine that fails expires.
 
 use keelfs_net::NodeId;
 
@@ -23,15 +22,14 @@ pub enum Intent {
     Mounts(Option<NodeId>),
     /// The second phase: this node is about to stop.
     Node(NodeId),
-    /// Machines take *turns* to stop their nodes for an upgrade or a reboot, so that the majority stays. The machine of
-    /// this node has the turn, or is checking whether it has (see `machine::turn`).
+    /// The machine of this node has the turn, or is checking whether it has (see `machine::turn`).
     Turn(NodeId),
     /// The machine of this node waits for its turn. This only informs people, and holds back no machine.
     Waiting(NodeId),
 }
 
 impl Intent {
-    /// Others see the notice while a session with this purpose is open.
+    /// Others see the intent while a session with this purpose is open.
     pub fn purpose(self) -> String {
         match self {
             Intent::Mounts(None) => OF_MOUNTS.into(),
@@ -42,7 +40,7 @@ impl Intent {
         }
     }
 
-    /// The notice in the label of a session, if it is one.
+    /// The intent in the label of a session, if it is one.
     ///
     /// If a client has a scoped certificate, the cluster appends the field `key SERIAL` to the client's label. Such a
     /// label gives at most `Mounts(None)`, so a scoped client can neither make a node count as stopping, nor take the
@@ -51,9 +49,9 @@ impl Intent {
         let fields: Vec<&str> = label.split(", ").collect();
         let id_after = |prefix, field: &str| field.strip_prefix(prefix)?.parse().ok();
         match fields[..] {
-            // `shutdown of mounts` with one more field. `node ID` names the node, and `key SERIAL` names none.
+            // `last` is `node ID` or `key SERIAL`.
             [_host, _process, OF_MOUNTS, last] => Some(Intent::Mounts(id_after("node ", last))),
-            // `shutdown of mounts` alone, or with the two fields `node ID, key SERIAL` of a scoped client.
+            // No further field, or `node ID, key SERIAL` of a scoped client.
             [_host, _process, OF_MOUNTS, ..] => Some(Intent::Mounts(None)),
             [_host, _process, purpose] => id_after(OF_NODE, purpose)
                 .map(Intent::Node)

@@ -1,5 +1,5 @@
-//! The labels of the metrics that keelfs reads itself, such as `member` in `keelfs_member_ready{member="2"}`. As with
-//! the [names](super::names), the code that writes a metric and the code that reads it use the same constant.
+//! The labels of the metrics that keelfs reads itself. They are constants for the same reason as the
+//! [names](super::names).
 
 pub const MACHINE: &str = "machine";
 pub const MEMBER: &str = "member";

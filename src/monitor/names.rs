@@ -1,9 +1,7 @@
 //! The names of the metrics that keelfs reads itself.
 //!
-//! `keelfs status` asks each node for a status message and for its metrics. The status message cannot get new fields,
-//! because all releases must decode it. So the module `health` reads every newer fact from the text of the metrics. A
-//! misspelt name would cause no error there: the fact would only seem unknown, as with a node of an earlier release.
-//! Therefore the module `metrics`, which writes a name, and `health`, which reads it, use the same constant.
+//! A misspelt name would cause no error: the fact would only seem unknown, as with a node of an earlier release. So
+//! `metrics`, which writes a name, and `health`, which reads it, use the same constant.
 //!
 //! A metric that only Prometheus reads needs no constant. A released name never changes.
 

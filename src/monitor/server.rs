@@ -1,8 +1,7 @@
 //! An HTTP server with limits: for connections, the size of a request's header, and time.
 //!
-//! Every limit is small, because the callers are a few browsers and monitoring systems. When the limit of connections
-//! is reached, a further caller waits until one of them ends. That wait is bounded: a connection is closed if it sends
-//! no request for [`HEADER_TIME`], and in any case after [`CONNECTION_TIME`].
+//! Every limit is small, because the callers are a few browsers and monitoring systems. At the limit of connections, a
+//! further caller waits. [`HEADER_TIME`] and [`CONNECTION_TIME`] bound that wait.
 
 use super::access::{Access, Password, Refused};
 use axum::Router;
@@ -32,14 +31,11 @@ const HEADER_TIME: Duration = Duration::from_secs(5);
 const CONNECTION_TIME: Duration = Duration::from_secs(300);
 /// When a connection's time is over, or the server stops, a response that has begun gets this long to finish.
 const LAST_RESPONSE_TIME: Duration = Duration::from_secs(2);
-/// How long a caller with a wrong password waits for the response. Together with the limit of connections, this slows
-/// down the guessing of passwords.
+/// Together with the limit of connections, this delay slows down the guessing of passwords.
 const WRONG_PASSWORD_TIME: Duration = Duration::from_secs(1);
 const HEADERS_MAX: usize = 64;
-/// HTTP connections may use at most a sixteenth of the files that this process may open.
 const OPEN_FILES_DIVISOR: usize = 16;
 
-/// Where to listen, and who may use the server.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub address: SocketAddr,
@@ -84,9 +80,8 @@ impl Server {
         Ok(Server { listener, access })
     }
 
-    /// Answer HTTP requests until `stop` is cancelled and all connections have ended. Each request is first checked
-    /// against the access that the [`Options`] allow. A long response, such as a download, is cut off shortly after its
-    /// connection has lived for [`CONNECTION_TIME`].
+    /// Answer HTTP requests until `stop` is cancelled and all connections have ended. Even a download is cut off
+    /// shortly after [`CONNECTION_TIME`].
     pub async fn serve(self, routes: Router, stop: CancellationToken) {
         self.serve_each(|_| routes.clone(), stop).await;
     }
@@ -104,13 +99,12 @@ impl Server {
         self.serve_each(routes_of, stop).await;
     }
 
-    /// Serve each connection with the routes that `routes_of` chooses for it.
     async fn serve_each(self, routes_of: impl Fn(&TcpStream) -> Router, stop: CancellationToken) {
         let access = from_fn_with_state(Arc::new(self.access), check_access);
         let permits = Arc::new(Semaphore::new(within_open_files(MONITOR_CONNECTIONS_MAX, OPEN_FILES_DIVISOR)));
         let tasks = TaskTracker::new();
         let accept = async {
-            // Each connection holds one permit. Acquiring one never fails, so only `stop` ends this loop.
+            // Acquiring a permit never fails, so only `stop` ends this loop.
             while let Ok(permit) = permits.clone().acquire_owned().await {
                 match self.listener.accept().await {
                     Ok((stream, _)) => {
@@ -157,7 +151,6 @@ fn log_end(ended: hyper::Result<()>) {
     }
 }
 
-/// Runs before each request, and passes it on only if its caller may use the server.
 async fn check_access(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
     match access.check(request.headers()) {
         Ok(()) => next.run(request).await,

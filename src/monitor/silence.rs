@@ -5,8 +5,8 @@ use keelfs_base::timing::IDLE_SILENCE_MAX;
 use keelfs_fs::SessionEntry;
 use std::time::Duration;
 
-/// Whether the session has gone without a renewal for longer than a live client allows. A client with locks renews its
-/// session within the session's lifetime. A mount without locks may be idle, and then renews much more seldom.
+/// A client with locks renews its session within the session's lifetime. A mount without locks may be idle, and then
+/// renews much more seldom.
 pub(super) fn is_silent(session: &SessionEntry) -> bool {
     let has_locks = session.locked > 0;
     let limit = if has_locks { Duration::from_nanos(SESSION_TTL_NS) } else { IDLE_SILENCE_MAX };

@@ -7,7 +7,6 @@ use crate::{label, names};
 use serde::Serialize;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// The machines whose nightly backup needs attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BackupsReport {
     /// The machines whose last backup has failed.
@@ -19,11 +18,9 @@ pub struct BackupsReport {
 }
 
 impl BackupsReport {
-    /// `None`: these metrics say nothing of backups. Either the node runs an earlier release, or the text is empty, as
-    /// for a client whose certificate is scoped to a directory.
+    /// `None`: the node runs an earlier release, or the text is empty, as for a client with a scoped certificate.
     pub(super) fn parse(metrics: &str) -> Option<BackupsReport> {
-        // If no machine makes backups, the metric has no values, but is still declared. So only a missing declaration
-        // shows that the node does not report backups.
+        // If no machine makes backups, the metric has no values, but is still declared.
         if !metrics.contains(&format!("# TYPE {} ", names::BACKUP_FAILED)) {
             return None;
         }
@@ -44,7 +41,6 @@ impl BackupsReport {
 
     pub(super) fn problems(&self) -> Vec<Problem> {
         let failed = self.failed.iter().map(|machine| warning(machine, "the last nightly backup has failed"));
-        // A machine whose backup has failed may be overdue too. It gets only the warning about the failure.
         let overdue = self.overdue.iter().filter(|machine| !self.failed.contains(machine));
         failed.chain(overdue.map(|machine| warning(machine, "no nightly backup was reported in time"))).collect()
     }

@@ -15,7 +15,6 @@ pub fn parse(metrics: &str, member: NodeId) -> Option<CatchUp> {
     })
 }
 
-/// The progress in words, such as `catching up: 1.0 GiB of 3.0 GiB, about 5 min left`.
 pub fn describe(progress: &CatchUp) -> String {
     let copied = size(progress.total_bytes.saturating_sub(progress.remaining_bytes));
     let time = match progress.remaining_seconds {

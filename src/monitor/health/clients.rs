@@ -1,7 +1,4 @@
 //! The clients of the cluster: on which machines they run, with which release, and who changes what.
-//!
-//! The input is an [`Activity`]: a node's sums of the changes in the last seconds, by client and by path. This module
-//! turns those sums into rates, for `keelfs top` and the status page.
 
 use super::problem::Problem;
 use super::report::NodeReport;
@@ -11,7 +8,6 @@ use keelfs_net::Release;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// Shown as the release of a mount that is too old to report its release.
 const UNREPORTED_RELEASE: &str = "before 0.7.0";
 
 /// A mount, or another client that has just made changes. Control characters in its texts are escaped.
@@ -21,7 +17,7 @@ pub struct ClientReport {
     pub machine: String,
     /// `mount /srv/shared`, or the name of a program.
     pub purpose: String,
-    /// The release and the mount options. Only mounts report them.
+    /// Only mounts report a release and options.
     pub release: Option<String>,
     pub options: Option<String>,
     #[serde(flatten)]
@@ -46,7 +42,6 @@ pub struct ChangeRates {
 }
 
 impl ChangeRates {
-    /// The rates of the changes and bytes in `load`, which were counted during `ns` nanoseconds.
     fn of(load: Load, ns: u64) -> ChangeRates {
         let seconds = ns.max(1) as f64 / 1e9;
         ChangeRates { changes_per_second: load.changes as f64 / seconds, bytes_per_second: load.bytes as f64 / seconds }
@@ -62,7 +57,6 @@ fn client_report(ClientActivity { session, label, kind, load }: &ClientActivity,
     let (machine, purpose) = parts_of(label);
     let (release, options) = match kind {
         ClientKind::Mount(mount) => (Some(&*mount.release), Some(&*mount.options)),
-        // The mount has not reported its release, although the cluster could store that. Only old mounts omit it.
         ClientKind::OldMount => (Some(UNREPORTED_RELEASE), None),
         // An `UnknownMount` may be of any release: the cluster cannot store releases until all nodes are upgraded.
         ClientKind::UnknownMount | ClientKind::Other => (None, None),
@@ -88,8 +82,7 @@ pub fn paths(activity: &Activity) -> Vec<PathReport> {
     reports.collect()
 }
 
-/// The machine and the purpose in the label of a session, such as `keel1, process 7, mount /srv/shared`. The label is
-/// empty if the session has ended. A label of any other form is all purpose.
+/// The machine and the purpose in the label of a session, such as `keel1, process 7, mount /srv/shared`.
 pub fn parts_of(label: &str) -> (String, String) {
     let label = printable(label.as_bytes());
     match label.splitn(3, ", ").collect::<Vec<_>>()[..] {
@@ -99,10 +92,10 @@ pub fn parts_of(label: &str) -> (String, String) {
     }
 }
 
-/// Mounts that run an older release than the newest node. An upgrade of a machine does not replace its running mounts.
+/// An upgrade of a machine does not replace its running mounts.
 pub(crate) fn old_mounts(clients: &[ClientReport], nodes: &[NodeReport]) -> Option<Problem> {
     let newest = nodes.iter().filter_map(|node| Release::parse(node.version.as_deref()?)).max()?;
-    // A release without numbers at its start, such as `UNREPORTED_RELEASE`, counts as old.
+    // `UNREPORTED_RELEASE` cannot be parsed, and so counts as old.
     let is_old_release = |release: &str| Release::parse(release).is_none_or(|release| release < newest);
     let is_old = |client: &&ClientReport| client.release.as_deref().is_some_and(is_old_release);
     let machines: BTreeSet<&str> = clients.iter().filter(is_old).map(|client| &*client.machine).collect();

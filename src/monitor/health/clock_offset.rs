@@ -6,7 +6,6 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// The clock of a node, compared with that of this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct ClockOffset {
     /// Negative: the node is behind.
@@ -21,7 +20,7 @@ impl ClockOffset {
         let begun = Instant::now();
         let own_time_at_start = UNIX_EPOCH.elapsed().unwrap_or_default();
         let nodes_time = client.clock_of(address, deadline).await?;
-        // Assume that the node read its clock in the middle of the round trip. That is wrong by at most half of it.
+        // Assume that the node read its clock in the middle of the round trip.
         let half_trip = begun.elapsed() / 2;
         let ahead_ms = nodes_time.as_millis() as i64 - (own_time_at_start + half_trip).as_millis() as i64;
         Some(ClockOffset { ahead_ms, error_ms: half_trip.as_millis() as u64 })

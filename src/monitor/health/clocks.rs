@@ -1,4 +1,4 @@
-//! Finds wrong clocks. The leader's clock gives files their times, and any node may become the leader.
+//! Finds wrong clocks. The leader's wall clock gives files their times, and any node may become the leader.
 //!
 //! Each node's clock is compared with that of "this machine", the one that has asked for the reports.
 
@@ -15,12 +15,11 @@ const OFFSET_MAX: Duration = Duration::from_nanos(CLOCK_SKEW_NS_MAX / 2);
 
 pub const CLOCK_ADVICE: &str = "synchronise the clocks of all machines, with chrony or systemd-timesyncd";
 
-/// The nodes with a wrong clock. If there are several nodes, and all differ from this machine by about the same offset,
-/// the clock of this machine is reported instead.
+/// If several nodes all differ from this machine by about the same offset, the clock of this machine is reported
+/// instead.
 pub fn of_clocks(reports: &[NodeReport]) -> Vec<Problem> {
     let clocks: Vec<_> = reports.iter().filter_map(|report| Some((report.id, report.clock?))).collect();
     if let Some(common) = common_offset(&clocks) {
-        // If all nodes are ahead of this machine, then this machine is behind them by as much.
         let own_offset = ClockOffset { ahead_ms: -common.ahead_ms, ..common };
         return vec![wrong_clock(format!("the clock of this machine is {own_offset} those of all nodes"))];
     }
@@ -28,7 +27,6 @@ pub fn of_clocks(reports: &[NodeReport]) -> Vec<Problem> {
     wrong.map(|(node, clock)| wrong_clock(format!("its clock is {clock} that of this machine")).at(node)).collect()
 }
 
-/// If there are several nodes, and all are wrong by about the same offset: that offset.
 fn common_offset(clocks: &[(NodeId, ClockOffset)]) -> Option<ClockOffset> {
     let [(_, first), _second, ..] = *clocks else { return None };
     let are_all_wrong = clocks.iter().all(|(_, clock)| clock.exceeds(OFFSET_MAX));

@@ -1,8 +1,4 @@
 //! Why the state does not have the newest format, and which features wait for it.
-//!
-//! The *format* is the version of the replicated state, and each new format brings features. It rises only when all
-//! nodes support the new one, so one node with an old release keeps it from rising. The owner can also *hold* the
-//! format, so that the nodes can still return to the earlier release.
 
 use super::problem::Problem;
 use super::report::{NodeReport, newest};
@@ -11,17 +7,14 @@ use keelfs_fs::{FORMAT, FORMAT_FLOOR};
 /// What each format above the floor has brought, in order.
 const FEATURES: [&str; (FORMAT - FORMAT_FLOOR) as usize] = ["expiries that are safe in moves, links and transactions"];
 
-/// The current format of the state: the highest one that any node has applied. `None`: no node reports it.
+/// The highest format that any node has applied.
 pub fn format(reports: &[NodeReport]) -> Option<u32> {
     reports.iter().filter_map(|report| report.format).max()
 }
 
-/// The notice about what keeps the format from rising: the hold, or else the old nodes.
 pub fn problem(reports: &[NodeReport]) -> Option<Problem> {
     let format = format(reports)?;
-    // The newest format that the release of any node supports.
     let supported = reports.iter().filter_map(|report| report.format_supported).max()?;
-    // Nodes may be behind, so believe the node that has applied the most entries.
     let is_held = newest(reports, |report| &report.format_held) == Some(&true);
     if is_held { Some(of_hold(format, supported)) } else { of_old_nodes(reports, format, supported) }
 }
@@ -44,7 +37,7 @@ fn features_of(format: u32) -> String {
 }
 
 fn of_old_nodes(reports: &[NodeReport], format: u32, newest_format: u32) -> Option<Problem> {
-    // A node that is down does not say which format it supports. It counts as old too.
+    // A node that is down counts as old too.
     let is_old = |report: &&NodeReport| report.format_supported.is_none_or(|supported| supported < newest_format);
     let old: Vec<String> = reports.iter().filter(is_old).map(name_and_version).collect();
     let what = format!("the state has format {format} instead of {newest_format}, because of {}", old.join(", "));

@@ -26,15 +26,13 @@ const RUNNING_NODE_TIMEOUT: Duration = Duration::from_secs(4);
 /// A running node counts as cut off if the leader has not heard it for so long.
 const CUT_OFF_SECONDS: u64 = 5;
 
-/// A report for each of these nodes.
 pub async fn gather(client: &ClusterClient, nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>) -> Vec<NodeReport> {
     let (reports, _metrics) = gather_with_metrics(client, nodes, |_| NODE_TIMEOUT).await;
     reports
 }
 
-/// A report for each member in `roster`, and the text of each node's metrics. A member that `addresses` lacks has a
-/// host name that does not resolve. It counts as down, because the name of a dead machine often disappears with the
-/// machine.
+/// Also returns the text of each node's metrics. A member that `addresses` lacks has a host name that does not resolve.
+/// It counts as down, because the name of a dead machine often disappears with the machine.
 pub async fn gather_members(
     client: &ClusterClient,
     roster: &Roster,
@@ -51,8 +49,7 @@ pub async fn gather_members(
             let report = NodeReport::of(id, (Ipv4Addr::UNSPECIFIED, 0).into(), Err(why));
             NodeReport { down_seconds: down_seconds(id, leader(&found), &metrics), ..report }
         });
-        // A witness that is down cannot report that it is a witness, but the metrics of the other nodes say so. Its
-        // report then gets an empty `WitnessReport`.
+        // A witness that is down cannot report that it is a witness, but the metrics of the other nodes say so.
         let is_known_witness = metrics.values().any(|metrics| is_witness(metrics, id));
         let witness = report.witness.clone().or(is_known_witness.then(WitnessReport::default));
         reports.push(NodeReport { host, witness, ..report });
@@ -67,12 +64,8 @@ pub async fn gather_members(
 
 /// The voting data nodes for which witnesses must keep data.
 ///
-/// A *witness* is a voter that keeps the contents of files only until the other nodes, the *data nodes*, have them. It
-/// frees data once the data nodes that store it are a majority of the voters.
-///
-/// A data node is *away* if it stores no new data now. For example, with two data nodes and a witness, the witness must
-/// keep data while either data node is away. With four data nodes and a witness, three are still a majority. So one
-/// data node can be away, and the result is empty.
+/// A witness frees data once the data nodes that store it are a majority of the voters. So with four data nodes and a
+/// witness, one data node can be away, and the result is empty.
 fn data_nodes_away(reports: &[NodeReport], roster: &Roster, leaders_metrics: &str) -> Vec<NodeId> {
     let voters = || reports.iter().filter(|report| roster.nodes.get(&report.id).is_some_and(|entry| entry.voter));
     let data_nodes = voters().filter(|report| report.witness.is_none());
@@ -80,17 +73,15 @@ fn data_nodes_away(reports: &[NodeReport], roster: &Roster, leaders_metrics: &st
     if present.len() > voters().count() / 2 { Vec::new() } else { away.iter().map(|report| report.id).collect() }
 }
 
-/// Whether the leader reaches the node, and the node is neither full nor behind.
 fn stores_new_data(report: &NodeReport, leaders_metrics: &str) -> bool {
     let is_heard = silent_seconds(leaders_metrics, report.id).is_some_and(|seconds| seconds < CUT_OFF_SECONDS);
     let is_leader = report.role == "leader";
-    // Without the leader's metrics, no node is known to be cut off, so each node counts as reached.
+    // Without the leader's metrics, no node is known to be cut off.
     let is_unknown = leaders_metrics.is_empty();
     let is_reached = is_heard || is_leader || is_unknown;
     is_reached && report.storage_full == Some(false) && !report.is_behind()
 }
 
-/// A report for each node, and the metrics of those nodes that have sent theirs.
 async fn gather_with_metrics(
     client: &ClusterClient,
     nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>,
@@ -114,7 +105,6 @@ async fn gather_with_metrics(
     (with_lags(reports), metrics)
 }
 
-/// What one node says about itself, and its metrics.
 async fn ask_node(
     client: &ClusterClient,
     id: NodeId,
@@ -131,14 +121,12 @@ async fn ask_node(
         let clock = clock_of(client, id, address, deadline);
         (report.clock, metrics) = tokio::join!(biased; clock, client.metrics_of(id, address, deadline));
     }
-    // Missing metrics are a fault only if the node has sent its complete status, which has the process id. A client
-    // with a scoped certificate gets neither that id nor the metrics.
+    // A client with a scoped certificate gets neither the process id nor the metrics.
     let has_complete_status = report.pid.is_some();
     report.lacks_metrics = has_complete_status && metrics.is_none();
 
-    // The metrics only count the losses of changes, and the *incidents*: programs that have lost a lock or changes, or
-    // have used a mount that died. The details need queries. A query would show up in the node's rate of reads, so it
-    // is made only if a count is not zero.
+    // The metrics only count losses and incidents. A query for the details would show up in the node's rate of reads,
+    // so it is made only if a count is not zero.
     let text = metrics.as_deref().unwrap_or_default();
     let has_some = |series| value(text, series) > Some(0.0);
     if [names::FENCED_PROGRAMS, names::STRANDED_PROGRAMS, names::RESTARTED_PROGRAMS].into_iter().any(has_some) {
@@ -152,18 +140,16 @@ async fn ask_node(
     (report.with_metrics(text), metrics)
 }
 
-/// Add to the report of a node what the leader knows about that node.
 fn add_leaders_view(report: &mut NodeReport, leader: Option<NodeId>, metrics: &BTreeMap<NodeId, String>) {
     let id = report.id;
     let leaders_metrics = metrics_of(leader, metrics);
     let flag = |text, name| of_member(text, name, id).map(|value| value > 0);
     report.ready = flag(leaders_metrics, names::MEMBER_READY);
-    // A leader of an earlier release does not report shutdowns. Then the node's own metrics decide.
+    // A leader of an earlier release does not report shutdowns.
     let by_leader = flag(leaders_metrics, names::MEMBER_SHUTTING_DOWN);
     let by_itself = flag(metrics_of(Some(id), metrics), names::MEMBER_SHUTTING_DOWN);
     report.shutting_down = by_leader.or(by_itself) == Some(true);
     report.down_seconds = down_seconds(id, leader, metrics).filter(|_| !report.responds());
-    // The leader's figures are used only if the node has not reported its own progress.
     report.catch_up = report.catch_up.or(catching_up::parse(leaders_metrics, id));
     // A former leader may still claim to lead, for example if its disk hangs, so that it cannot store the new term.
     if report.role == "leader" && leader != Some(id) {
@@ -171,32 +157,28 @@ fn add_leaders_view(report: &mut NodeReport, leader: Option<NodeId>, metrics: &B
     }
 }
 
-/// The metrics of a node. Empty if there is no such node, or if it has sent none.
 fn metrics_of(node: Option<NodeId>, metrics: &BTreeMap<NodeId, String>) -> &str {
     node.and_then(|node| metrics.get(&node)).map_or("", String::as_str)
 }
 
-/// How long ago a member has responded to the leader, if it ever has.
 fn silent_seconds(leaders_metrics: &str, member: NodeId) -> Option<u64> {
     of_member(leaders_metrics, names::MEMBER_SILENT_SECONDS, member)
 }
 
-/// For how long a member that does not respond has been down. The leader may never have heard it, as when that member
-/// was the previous leader. Then the probes of the other nodes tell.
+/// The leader may never have had a response from the member, as when that member was the previous leader. Then the
+/// probes of the other nodes tell.
 fn down_seconds(member: NodeId, leader: Option<NodeId>, metrics: &BTreeMap<NodeId, String>) -> Option<u64> {
     let by_probes = metrics.values().filter_map(|metrics| of_member(metrics, names::LINK_DOWN_SECONDS, member));
     silent_seconds(metrics_of(leader, metrics), member).or(by_probes.max())
 }
 
-/// Ask a node for its status.
 async fn status_of(
     client: &ClusterClient,
     id: NodeId,
     address: SocketAddr,
     deadline: Instant,
 ) -> Result<NodeStatus, String> {
-    // The status page runs inside a node, which may be unable to connect to its own address. `Client::status` reaches
-    // that node without a connection.
+    // The status page runs inside a node, which may be unable to connect to its own address.
     let is_in_this_process = client.node() == Some(id);
     if is_in_this_process {
         client.status(deadline).await.map_err(|why| why.to_string())
@@ -205,7 +187,7 @@ async fn status_of(
     }
 }
 
-/// Measure the clock of a node, unless this process is that node. A node refuses a connection from itself, and warns.
+/// A node refuses a connection from itself, and warns.
 async fn clock_of(client: &ClusterClient, id: NodeId, address: SocketAddr, deadline: Instant) -> Option<ClockOffset> {
     let is_in_this_process = client.node() == Some(id);
     if is_in_this_process { None } else { ClockOffset::measure(client, address, deadline).await }

@@ -1,11 +1,9 @@
-//! Turns reports about harmed programs into problems for the operator. Such a program has lost a lock or changes, or
-//! has used a mount that died.
+//! Turns incidents into problems for the operator. The program of an incident has lost a lock or changes, or has used a
+//! mount that died. It has one of three fates:
 //!
-//! The mount reports each such program to the cluster as an *incident*, with one of three fates:
-//!
-//! * *fenced*: the program still runs, but the mount refuses its changes.
-//! * *restarted*: the mount has killed the program, so that it starts anew.
-//! * *stranded*: the program is a container or service that does not work, and waits for a restart by hand.
+//! * It is fenced.
+//! * It is *restarted*: the mount has killed the program, so that it starts anew.
+//! * It is *stranded*: the program is a container or service that does not work, and waits for a restart by hand.
 
 use super::losses::seconds_of;
 use super::problem::Problem;
@@ -18,7 +16,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// reported as stranded.
 const NOTICE_TIME: Duration = Duration::from_secs(3600);
 
-/// What a mount has done to one program after a loss.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct IncidentReport {
     /// The machine, the process and the mount point.
@@ -28,7 +25,6 @@ pub struct IncidentReport {
     pub program: String,
     /// `lost a lock`, `lost changes` or `used a dead mount`.
     pub harm: &'static str,
-    /// Whether the mount has killed the program for a restart. If not, the program is fenced or stranded.
     pub restarted: bool,
     /// Only for a stranded program: what to do. `program` then also says what is wrong.
     pub advice: Option<String>,
@@ -55,8 +51,7 @@ impl From<&Incident> for IncidentReport {
     }
 }
 
-/// The problems for these incidents. Neighbours in the list share one problem if the same event gave them the same
-/// fate.
+/// Neighbours in the list share one problem if the same event gave them the same fate.
 pub fn problems(incidents: &[IncidentReport], now: SystemTime) -> Vec<Problem> {
     incidents.chunk_by(have_same_fate).filter_map(|group| problem(group, now)).collect()
 }
@@ -69,7 +64,7 @@ fn have_same_fate(a: &IncidentReport, b: &IncidentReport) -> bool {
     !is_stranded && is_same_event && a.restarted == b.restarted
 }
 
-/// The problem of a group of programs with the same fate. `None`: they were restarted too long ago.
+/// `None`: the programs were restarted too long ago.
 fn problem(group: &[IncidentReport], now: SystemTime) -> Option<Problem> {
     let IncidentReport { client, seconds, harm, restarted, advice, .. } = group.first()?;
     let client = printable(client.as_bytes());

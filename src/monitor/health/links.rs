@@ -6,7 +6,7 @@ use super::report::NodeReport;
 use keelfs_net::{NodeAddress, NodeId};
 use std::collections::BTreeMap;
 
-/// A link counts as down when all probes have failed for so long. A single probe may fail under load.
+/// A single probe may fail under load.
 const DOWN_SECONDS_MIN: u64 = 8;
 
 /// A link on which the last probe of the node `from` has not reached the node `to`.
@@ -18,7 +18,7 @@ pub(super) struct FailingLink {
     pub is_down: bool,
 }
 
-/// The failing links. A link that fails in both directions is listed once.
+/// A link that fails in both directions is listed once.
 pub(super) fn failing_links(reports: &[NodeReport]) -> Vec<FailingLink> {
     let mut by_ends = BTreeMap::new();
     for report in reports {

@@ -1,7 +1,4 @@
 //! Changes that mounts with write-behind have lost, or may lose.
-//!
-//! Such a mount confirms a change to its program before the cluster has the change. If the mount then falls silent, the
-//! loss is *pending*: nothing is lost if the mount returns in time. If its session ends, the unsent changes are lost.
 
 use super::problem::{NOTICE_TIME, Problem, Severity};
 use keelfs_base::text::{printable, unicode};
@@ -24,8 +21,8 @@ pub struct LossReport {
     pub seconds: u64,
     /// The mount is silent, and loses nothing if it returns in time.
     pub pending: bool,
-    /// At most so many changes are lost, as the mount has reported afterwards. `None`: it has reported no number,
-    /// so it is unknown whether any change is lost.
+    /// At most so many changes are lost. `None`: the mount has reported no number, so it is unknown whether any change
+    /// is lost.
     pub changes: Option<u32>,
     /// The changes were at or below these paths.
     pub paths: Vec<String>,
@@ -66,7 +63,6 @@ impl LossReport {
             _ if self.pending => Severity::Warning,
             // The loss is dated far in the future, by a wrong clock. As a warning it might last for years.
             Err(future) if future.duration() > WARNING_TIME => Severity::Notice,
-            // It is dated a little in the future, so it is recent.
             Err(_) => Severity::Warning,
             Ok(age) if age < WARNING_TIME => Severity::Warning,
             Ok(age) if age < NOTICE_TIME => Severity::Notice,

@@ -2,8 +2,11 @@
 //! status page all show the same [`Overview`].
 //!
 //! The caller asks each node for its status and its metrics, and makes a [`NodeReport`] of them. Pure functions then
-//! find the [`Problem`]s in all reports, and the worst problem gives the verdict. For example, node 3 does not respond.
-//! Its report has only an error, which is the warning `node-down`, and so the cluster "needs attention".
+//! find the [`Problem`]s in all reports, and the worst problem gives the *verdict*: healthy, needs attention, or
+//! unavailable.
+//!
+//! The other input is the *roster*: the list of the members, as one node knows it. Only the leader's roster says which
+//! members respond.
 //!
 //! | file | contents |
 //! |---|---|
@@ -11,21 +14,8 @@
 //! | `report`, `gather` | what each node says about itself, and asking all nodes for that |
 //! | `readiness` | which voters the majority can rely on |
 //! | `problem`, `problems` | what needs attention, and what to do about it |
-//! | `nodes` | nodes that are down, full, behind or damaged |
-//! | `links` | links between nodes that are down |
-//! | `readers` | far readers that slow down changes |
-//! | `formats` | old nodes and holds, which keep the format from rising |
-//! | `setup` | certificates that differ between nodes or expire soon, and nodes that await their restart |
-//! | `clock_offset`, `clocks` | nodes with a wrong clock |
-//! | `snapshots` | the snapshots of the tree |
-//! | `backups` | nightly backups that have failed, or are overdue |
-//! | `losses` | changes that mounts with write-behind have lost |
-//! | `incidents` | programs that mounts refuse, or have restarted |
-//! | `catching_up` | nodes that copy the data of the others |
-//! | `witnesses` | what witnesses keep for data nodes that are away |
-//! | `clients` | the mounts, their releases, and who changes what |
-//! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | the overview, and the rates between two overviews |
+//! | the others | one topic each |
 //!
 //! Whoever makes an overview asks every node directly, instead of relying on what one node knows of the others. So it
 //! does not matter which node serves the status page. If nodes disagree, as about who leads, the overview has the

@@ -1,7 +1,4 @@
-//! The problems of single nodes.
-//!
-//! Each function `of_…` examines one aspect of a node's report, and returns a [`Problem`] if that aspect needs
-//! attention: a fixed name for programs, what is wrong, and advice. In those texts, "it" is the node.
+//! The problems of single nodes. In their texts, "it" is the node.
 
 use super::links::mtu_test;
 use super::problem::{Problem, Severity};
@@ -20,7 +17,6 @@ const LOW_BYTES: u64 = 1 << 30;
 /// failover.
 const CRASHES_MIN: u64 = 3;
 
-/// Nodes that are down, cut off, full or behind, or lack their files or their mount.
 pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     let mut problems = Vec::new();
     for report in reports {
@@ -35,7 +31,6 @@ pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     problems
 }
 
-/// Whether the node belongs to a trial cluster: one whose nodes all run on one machine, such as a laptop, on loopback.
 fn is_trial(report: &NodeReport) -> bool {
     report.host.starts_with("127.0.0.1:")
 }
@@ -53,8 +48,8 @@ fn of_storage(report: &NodeReport) -> Option<Problem> {
     Some(Problem::warning("disk-unusable", what, advice))
 }
 
-/// Why the node does not follow the leader. An earlier reason in this function can cause the later ones, as a hanging
-/// disk makes a node fall behind. So only the first reason that applies is given.
+/// Why the node does not follow the leader. Only the first reason is given, because it can cause the later ones, as a
+/// hanging disk makes a node fall behind.
 fn of_replica(report: &NodeReport, roster: &Roster) -> Option<Problem> {
     let voter_entry = roster.nodes.get(&report.id).filter(|entry| entry.voter);
     if let Some(why) = &report.error {
@@ -68,7 +63,6 @@ fn of_replica(report: &NodeReport, roster: &Roster) -> Option<Problem> {
         let advice = "look for errors with `dmesg` on its machine. If the disk has failed, replace the node";
         return Some(Problem::warning("disk-hangs", "its disk hangs", advice));
     }
-    // `answers` says whether the node has recently responded to the leader. Only the leader's roster has this value.
     if voter_entry.is_some_and(|entry| entry.answers == Some(false)) {
         let advice = "if this lasts, check its disk, and run `keelfs doctor` on the machine of the leader";
         return Some(Problem::warning("node-cut-off", "it runs, but the leader does not reach it", advice));
@@ -88,8 +82,8 @@ fn of_replica(report: &NodeReport, roster: &Roster) -> Option<Problem> {
     report.lacks_metrics.then(|| Problem::warning("no-metrics", "it has not sent its metrics in time", advice))
 }
 
-/// A node that crashes again and again. It still counts as ready for the majority: it works between its crashes, and
-/// the remedy may be a reboot or an upgrade.
+/// Such a node still counts as ready for the majority: it works between its crashes, and the remedy may be a reboot or
+/// an upgrade.
 fn of_crashes(report: &NodeReport) -> Option<Problem> {
     let crashes = report.crashes.filter(|crashes| *crashes >= CRASHES_MIN)?;
     let what = format!("it has crashed {crashes} times in a row");
@@ -98,9 +92,7 @@ fn of_crashes(report: &NodeReport) -> Option<Problem> {
     Some(Problem::warning("node-crashes", what, advice))
 }
 
-/// What to do about a node that is down. If a learner is already catching up to replace it, the advice only says so.
 fn advice_for_absence(report: &NodeReport, roster: &Roster) -> String {
-    // `becomes` is the role that a learner gets when it has caught up. `Instead(id)` is the vote of the node `id`.
     let is_successor = |entry: &RosterEntry| !entry.voter && entry.member.becomes == TargetRole::Instead(report.id);
     let answers_leader = roster.nodes.get(&report.id).is_some_and(|entry| entry.answers == Some(true));
     match roster.nodes.iter().find(|(_, entry)| is_successor(entry)) {
@@ -121,29 +113,23 @@ fn advice_for_absence(report: &NodeReport, roster: &Roster) -> String {
     }
 }
 
-/// A lack of space. The first case that applies is reported:
-///
-/// 1. The disk is full: a warning.
-/// 2. Only a small share of the disk is free: a warning.
-/// 3. The share is large enough, but less than [`LOW_BYTES`] is free: a notice.
 fn of_space(report: &NodeReport) -> Option<Problem> {
     let advice = match report.witness {
-        // Deleted files free nothing on a witness (see `of_witness`).
+        // Deleted files free nothing on a witness.
         Some(_) => "free space on its disk",
         None => "delete files, free space on its disk, or move to a larger disk (docs/disks.md)",
     };
-    // A node that has not reported its status has no `storage_full`, and nothing is known about its disk.
     let is_full = report.storage_full?;
     if is_full {
         return Some(Problem::warning("disk-full", "its disk is full, so it stores no new data", advice));
     }
     let free = report.free_bytes?;
-    // Earlier releases do not tell the size of their disk. It is then estimated from the free space and the log.
+    // Earlier releases do not tell the size of their disk.
     let disk_bytes = report.disk_bytes.unwrap_or(free + report.log_bytes.unwrap_or(0));
-    // With `ample_bytes` free, a small share is no problem. A trial cluster, as on a laptop, needs far less.
+    // A trial cluster, as on a laptop, needs far less space.
     let ample_bytes = if is_trial(report) { LOW_BYTES } else { AMPLE_BYTES };
-    // A tiny disk is judged as if its size were `LOW_BYTES`. The reason: `free` includes the unused rest of the log's
-    // last segment, up to 64 MiB. On a full disk of 200 MiB, that rest alone can exceed a tenth, and hide the problem.
+    // `free` includes the unused rest of the log's last segment, up to 64 MiB. On a full disk of 200 MiB, that rest
+    // alone can exceed a tenth. So a tiny disk is judged as if its size were `LOW_BYTES`.
     let free_min = FREE_SHARE_MIN * disk_bytes.max(LOW_BYTES) as f64;
     let is_share_small = (free as f64) < free_min;
     if is_share_small && free < ample_bytes {
@@ -154,15 +140,11 @@ fn of_space(report: &NodeReport) -> Option<Problem> {
     (free < LOW_BYTES).then(|| Problem::notice("little-space", format!("it has only {} free", size(free)), advice))
 }
 
-/// A *witness* is a voter that keeps file data only until enough other nodes, the *data nodes*, have it. While a data
-/// node is away, the witness keeps the new data in its place, and so fills up. That is only a notice while the witness
-/// has at least as much space free as it keeps, and at least [`LOW_BYTES`]. Otherwise it is a warning.
+/// While a data node is away, a witness keeps the new data in its place, and so fills up.
 fn of_witness(report: &NodeReport, all: &[NodeReport]) -> Option<Problem> {
     let witness = report.witness.as_ref()?;
     let free = report.free_bytes?;
-    // `burden` is a phrase such as "keeps 3G for node 2". If no data node is away, there is none, and no problem.
     let burden = witness.burden()?;
-    // Of the data nodes that are away, the advice names only the first.
     let absent = witness.kept_for.first()?;
     if free >= LOW_BYTES.max(witness.kept_bytes?) {
         let what = format!("this witness {burden}, and has {} free", size(free));
@@ -185,7 +167,7 @@ fn of_witness(report: &NodeReport, all: &[NodeReport]) -> Option<Problem> {
     Some(Problem::warning("witness-fills-up", format!("this witness {burden}, and {space}"), advice))
 }
 
-/// The mount beside the node has failed, or hangs. That is expected while the machine shuts down.
+/// A mount that is down is expected while the machine shuts down.
 fn of_mount(report: &NodeReport) -> Option<Problem> {
     let why = report.mount_failure.as_ref()?;
     let what = format!("its mount at {} is down: {why}", report.mount.as_ref()?.display());
@@ -215,8 +197,7 @@ pub fn damage(report: &NodeReport) -> Vec<Problem> {
     problems
 }
 
-/// Damage that the scrub, the node's periodic check of its stored data, has found. Repaired damage is reported too,
-/// because it is often the first sign of a failing disk.
+/// Repaired damage is reported too, because it is often the first sign of a failing disk.
 fn of_scrub(scrub: &ScrubStatus) -> Problem {
     let left = scrub.damaged.saturating_sub(scrub.mended);
     if left == 0 {
@@ -228,12 +209,11 @@ fn of_scrub(scrub: &ScrubStatus) -> Problem {
     Problem::warning("damage", what, "run `keelfs check --repair`, which repairs them, or says which files to restore")
 }
 
-/// The end of a sentence that names the files with unrepaired damage, as in `, in /a, /b`. Empty if the scrubs name
-/// none.
+/// The end of a sentence that names the files with unrepaired damage, as in `, in /a, /b`.
 pub fn in_files<'a>(scrubs: impl IntoIterator<Item = &'a ScrubStatus>) -> String {
     let scrubs = Vec::from_iter(scrubs);
     let findings = scrubs.iter().flat_map(|scrub| &scrub.findings).filter(|finding| !finding.mended);
-    // A scrub counts all damage, but lists only its first findings. If it has counted more, the list may lack files.
+    // A scrub counts all damage, but lists only its first findings.
     let unrepaired: u64 = scrubs.iter().map(|scrub| scrub.damaged.saturating_sub(scrub.mended)).sum();
     let more = if unrepaired > findings.clone().count() as u64 { " and perhaps in further files" } else { "" };
     let files: BTreeSet<&str> = findings.flat_map(|finding| &finding.files).map(String::as_str).collect();

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// operator who was away for some days should learn of it too.
 pub(super) const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// How urgent a problem is. The worst severity comes first, and so is the minimum.
+/// The worst severity is the minimum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
@@ -17,7 +17,7 @@ pub enum Severity {
     Critical,
     /// Something should be done.
     Warning,
-    /// The problem can wait, and the cluster still counts as healthy.
+    /// The problem can wait, and every voter can still store changes. The cluster still counts as healthy.
     Notice,
 }
 
@@ -27,9 +27,7 @@ pub enum Severity {
 pub enum ClusterHealth {
     #[default]
     Healthy,
-    /// Files can be read and changed, but something should be done.
     Attention,
-    /// Files can be neither read nor changed.
     Unavailable,
 }
 
@@ -78,12 +76,11 @@ impl Problem {
         Problem { severity: Severity::Notice, ..Problem::warning(name, what, advice) }
     }
 
-    /// The same problem, as that of one node.
     pub fn at(self, node: NodeId) -> Problem {
         Problem { node: Some(node), ..self }
     }
 
-    /// The problem as one line. `label` may give a better name for its node than `node 3`.
+    /// `label` may give a better name for the node than `node 3`.
     pub(crate) fn with_label(&self, label: impl Fn(NodeId) -> Option<String>) -> String {
         match self.node.and_then(label) {
             Some(label) => format!("{label}: {}; {}", self.what, self.advice),

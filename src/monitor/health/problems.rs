@@ -1,12 +1,5 @@
 //! Lists the problems of a cluster, and makes the one-line summary of `keelfs status`. `docs/monitoring.md` names each
 //! problem, and its alert for Prometheus.
-//!
-//! The functions here take the report of each node, and the *roster*, which lists the members and says which of them
-//! vote. A problem has one of three severities:
-//!
-//! * *Critical*: files can be neither read nor changed.
-//! * *Warning*: something should be done.
-//! * *Notice*: the problem can wait, and every voter can still store changes. The cluster still counts as healthy.
 
 use super::clocks::of_clocks;
 use super::formats::format;
@@ -49,7 +42,7 @@ pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     problems
 }
 
-/// The links between ready voters that are down. Any other voter has a warning of its own.
+/// Only links between ready voters count. Any other voter has a warning of its own.
 fn of_links(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     Readiness::of(reports, roster).down_links().filter_map(|link| link.problem(reports)).collect()
 }
@@ -68,7 +61,6 @@ fn of_quotas(reports: &[NodeReport]) -> Option<Problem> {
     (permille as f64 > USED_SHARE_MAX * 1e3).then(|| Problem::warning("quota-fills-up", what, advice))
 }
 
-/// Schedules that fail, and snapshots that keep space which a nearly full disk needs.
 pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
     let Some(snapshots) = newest(reports, |report| &report.tree_snapshots) else { return Vec::new() };
     // Deleting snapshots would help neither a witness nor a node that cannot use its data directory.
@@ -82,8 +74,6 @@ pub fn of_backups(reports: &[NodeReport]) -> Vec<Problem> {
     newest(reports, |report| &report.backups).map_or_else(Vec::new, |backups| backups.problems())
 }
 
-/// The changes that mounts with write-behind have lost, and the programs that were hit by a loss, according to the node
-/// with the newest state.
 pub fn of_losses(reports: &[NodeReport]) -> Vec<Problem> {
     let Some(newest) = reports.iter().max_by_key(|report| report.applied) else { return Vec::new() };
     let now = SystemTime::now();
@@ -93,7 +83,6 @@ pub fn of_losses(reports: &[NodeReport]) -> Vec<Problem> {
 
 /// How many more nodes may fail. `None`: no leader responds, or `roster` is not the leader's.
 pub fn may_fail(reports: &[NodeReport], roster: &Roster) -> Option<usize> {
-    // Only the leader's roster says which nodes respond, so only that roster has a `failure_tolerance`.
     let is_leaders_roster = roster.failure_tolerance().is_some();
     if leader(reports).is_none() || !is_leaders_roster {
         return None;
@@ -110,7 +99,6 @@ pub fn free_bytes(reports: &[NodeReport], roster: &Roster) -> Option<u64> {
     free.get(majority(roster) - 1).copied()
 }
 
-/// How safe the cluster is, and how much can still be stored.
 pub fn summary(reports: &[NodeReport], roster: &Roster) -> String {
     let verdict = ClusterHealth::of(&problems(reports, roster)).verdict();
     let parts = [
@@ -126,7 +114,6 @@ pub fn summary(reports: &[NodeReport], roster: &Roster) -> String {
     known_parts.join("; ")
 }
 
-/// How many more nodes may fail, in words.
 fn tolerance(reports: &[NodeReport], roster: &Roster) -> Option<String> {
     Some(match may_fail(reports, roster)? {
         0 if !Readiness::of(reports, roster).has_majority() => "no majority can store new data".into(),
@@ -136,8 +123,7 @@ fn tolerance(reports: &[NodeReport], roster: &Roster) -> Option<String> {
     })
 }
 
-/// How much disk space the files take on the leader, in words. `None` also if the leader is a *witness*, a node that
-/// votes but does not keep the contents of files.
+/// How much disk space the files take on the leader, in words. `None` also if the leader is a witness.
 fn stored(reports: &[NodeReport]) -> Option<String> {
     let node = reports.iter().find(|report| Some(report.id) == leader(reports) && report.witness.is_none())?;
     let extents = match node.extents? {
@@ -172,8 +158,7 @@ fn of_cluster(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
             "start the other nodes, or repair the network; if a majority is lost for good, see `keelfs recover --help`",
         ));
     }
-    // A majority responds to this client. A majority must also respond to the leader: the field `answers` of a roster
-    // entry says whether that member does.
+    // A majority must also respond to the leader, and not only to this client.
     let is_reached = |report: &&NodeReport| report.responds() && roster.nodes[&report.id].answers == Some(true);
     let is_led = leader(reports).is_some() && voters(reports, roster).filter(is_reached).count() >= majority;
     (!is_led).then(leaderless)
@@ -185,11 +170,8 @@ pub fn leaderless() -> Problem {
     Problem::critical("no-majority", what, advice)
 }
 
-/// The advice to delete files, if fewer than a majority of the voters have space.
-///
-/// The advice is given only if it helps at least one full voter. It helps neither a witness, where deleted files free
-/// nothing, nor a node that reports a full disk because it cannot use its data directory. These two have warnings of
-/// their own.
+/// The advice to delete files is given only if it helps a full voter. It helps neither a witness nor a node with a
+/// storage fault, and these have warnings of their own.
 fn of_full_disks(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     let with_space = voters(reports, roster).filter(|report| report.storage_full == Some(false)).count();
     let data_nodes = voters(reports, roster).filter(|report| report.witness.is_none() && !report.has_storage_fault());
@@ -199,14 +181,13 @@ fn of_full_disks(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     (full > 0 && with_space < majority(roster)).then(|| Problem::warning("cluster-full", what, advice))
 }
 
-/// The next failure of a node would stop the cluster. This is only a notice: either the cluster is that small on
-/// purpose, or each voter that is missing has a warning of its own.
+/// This is only a notice: either the cluster is that small on purpose, or each voter that is missing has a warning of
+/// its own.
 fn no_spare(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     let add = "add machines as `keelfs setup --help` shows: with three nodes, one may fail";
     let (what, advice) = match voter_count(roster) {
         1 => ("there is only one copy of the files", add),
         2 => ("with two nodes, none may fail", add),
-        // If no leader responds, `may_fail` is unknown, and there is no notice.
         _ if may_fail(reports, roster)? == 0 => ("no node is spare", "stop no further node until the others are ready"),
         _ => return None,
     };

@@ -1,5 +1,5 @@
-//! Far readers that slow down the changes of other machines. Each change waits for all holders of a lease for reads,
-//! so that none of them shows old data. Each node reports on its own lease, and on those of its clients.
+//! Far readers that slow down the changes of other machines, because each change waits for all leaseholders. Each node
+//! reports on its own lease, and on those of its clients.
 
 use super::series::{number, value};
 use crate::names;

@@ -6,9 +6,8 @@
 //! Ready voters form a majority only if they are also connected. For example, if nodes 2 and 3 reach only node 1, then
 //! either of them may stop, but node 1 may not.
 //!
-//! Two sources are combined. The *roster* is the list of members, and if it comes from the leader, it says which of
-//! them respond to the leader. But the leader takes a moment to notice that a node is down, and the roster says nothing
-//! about disks. So the caller has also asked each node for its own [`NodeReport`], which shows all other faults.
+//! The roster is not enough: the leader takes a moment to notice that a node is down, and the roster says nothing about
+//! disks. So each node's own [`NodeReport`] counts too.
 
 use super::links::{FailingLink, failing_links};
 use super::report::{NodeReport, leader};
@@ -19,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Readiness {
     pub ready: BTreeSet<NodeId>,
-    /// The voters that are not ready, each with a text that names its fault and says what to do.
+    /// Each text names the voter's fault, and says what to do.
     pub unready: BTreeMap<NodeId, &'static str>,
     leader: Option<NodeId>,
     links: Vec<FailingLink>,
@@ -66,13 +65,11 @@ impl Readiness {
         self.has_majority_without(|_| false)
     }
 
-    /// Whether a majority is still ready and connected after the nodes for which `stops` is true have stopped.
     pub fn has_majority_without(&self, stops: impl Fn(NodeId) -> bool) -> bool {
         self.can_commit(&self.ready.iter().copied().filter(|node| !stops(*node)).collect())
     }
 
-    /// A text to append to a message. For each voter that is not ready, it has a part such as `; node 3 is full: free
-    /// space on its disk`. Each failing link has a part too.
+    /// A text to append to a message, such as `; node 3 is full: free space on its disk`.
     pub fn faults(&self) -> String {
         let of_nodes = self.unready.iter().map(|(node, fault)| format!("; node {node} {fault}"));
         let of_links = self.failing_among(&self.ready).map(|FailingLink { from, to, is_down }| {
@@ -87,7 +84,6 @@ impl Readiness {
         self.down_links().next().is_some()
     }
 
-    /// The links between ready voters that are down.
     pub(super) fn down_links(&self) -> impl Iterator<Item = FailingLink> {
         self.failing_among(&self.ready).filter(|link| link.is_down)
     }
@@ -100,12 +96,11 @@ impl Readiness {
         self.voters() / 2 + 1
     }
 
-    /// Whether the cluster works with only these voters.
     fn can_commit(&self, voters: &BTreeSet<NodeId>) -> bool {
         self.keeps_leader(voters) || self.can_elect(voters)
     }
 
-    /// Whether the leader is among these voters, and reaches a majority there. It needs no links between the others.
+    /// The leader needs no links between the other voters.
     fn keeps_leader(&self, voters: &BTreeSet<NodeId>) -> bool {
         let Some(leader) = self.leader.filter(|leader| voters.contains(leader)) else { return false };
         let is_of_leader = |link: &FailingLink| link.from == leader || link.to == leader;
@@ -130,10 +125,8 @@ fn without(nodes: &BTreeSet<NodeId>, node: NodeId) -> BTreeSet<NodeId> {
     nodes - &BTreeSet::from([node])
 }
 
-/// Why a voter is not ready, and what to do. `None`: it is ready.
 fn fault_of(report: Option<&NodeReport>, entry: &RosterEntry) -> Option<&'static str> {
-    // A voter must respond both to the leader and to this client. `answers` is `None` if the roster is not the
-    // leader's, and then only the report counts.
+    // A voter must respond both to the leader and to this client.
     let is_cut_off_from_leader = entry.answers == Some(false);
     let responds_here = report.is_some_and(NodeReport::responds);
     let fault = match report {

@@ -1,8 +1,8 @@
 //! What is known about each node. All problems are derived from these reports, and `keelfs status` prints them as JSON.
 //!
-//! A report is filled in three steps. [`NodeReport::of`] takes what the node's status message says. That message cannot
-//! get new fields, because all releases must decode it, so [`NodeReport::with_metrics`] takes all newer facts from the
-//! node's metrics. Last, the module `gather` adds what needs further requests, or what only the leader knows.
+//! A node's status message cannot get new fields, because all releases must decode it. So [`NodeReport::with_metrics`]
+//! takes all newer facts from the node's metrics. The module `gather` adds what needs further requests, or what only
+//! the leader knows.
 
 use super::backups::BackupsReport;
 use super::catching_up;
@@ -24,12 +24,12 @@ use std::path::PathBuf;
 
 pub type KeysReport = keelfs_net::keys::Summary;
 
-/// A node counts as behind if it lacks so many of the leader's entries. A smaller lag may last only for a moment.
+/// A smaller lag may last only for a moment.
 const LAG_ENTRIES: u64 = 5000;
 /// How long a node may be down for a reboot of its machine.
 const REBOOT_SECONDS_MAX: u64 = 10 * 60;
 
-/// The report of one node. Fields that the node did not report are null.
+/// Fields that the node did not report are null.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NodeReport {
     pub id: NodeId,
@@ -37,11 +37,10 @@ pub struct NodeReport {
     pub address: SocketAddr,
     /// The address as the members know it: with the name of the machine, if the node has joined with one.
     pub host: String,
-    /// The id of the node's process on its machine.
     pub pid: Option<u32>,
     /// `leader`, `follower`, `candidate`, `learner`, …; `down`: no response; `deposed`: has not noticed its successor.
     pub role: String,
-    /// What the node keeps as a witness. `None`: it is a data node, or a scoped certificate hides its kind from us.
+    /// `None`: it is a data node, or a scoped certificate hides its kind from us.
     pub witness: Option<WitnessReport>,
     pub term: Option<u64>,
     pub leader: Option<NodeId>,
@@ -57,19 +56,16 @@ pub struct NodeReport {
     pub incarnation: Option<u64>,
     /// How often in a row the node has ended without being stopped; 0 after it has run for an hour.
     pub crashes: Option<u64>,
-    /// The hash of the state at `applied`, in hexadecimal.
+    /// The hash of the state at `applied`.
     pub state_hash: Option<String>,
     /// Index of the newest Raft snapshot.
     pub snapshot: Option<u64>,
-    /// Index up to which the Raft log was purged.
     pub purged: Option<u64>,
     pub log_bytes: Option<u64>,
     /// The data of all files, and the number of their extents.
     pub file_bytes: Option<u64>,
     pub extents: Option<u64>,
-    /// The last comparison of the nodes' state hashes, and its result for this node.
     pub compared: Option<Comparison>,
-    /// The result of the last scrub, which reads the stored data to find damage.
     pub scrub: Option<ScrubStatus>,
     /// When a pass of the scrub last ended, since 1970.
     pub scrub_ended_seconds: Option<u64>,
@@ -89,11 +85,9 @@ pub struct NodeReport {
     pub fullest_quota_permille: Option<u64>,
     /// The node has sent its status, but not its metrics, so most of its problems are unknown.
     pub lacks_metrics: bool,
-    /// The version of the node's program.
     pub version: Option<String>,
-    /// The mount point of the node's own mount, which `keelfs serve --mount` starts.
+    /// The mount point of `keelfs serve --mount`.
     pub mount: Option<PathBuf>,
-    /// Why that mount does not work.
     pub mount_failure: Option<String>,
     /// Why there is no response.
     pub error: Option<String>,
@@ -105,22 +99,19 @@ pub struct NodeReport {
     /// The format of the state, and the newest one that the node supports.
     pub format: Option<u32>,
     pub format_supported: Option<u32>,
-    /// Whether the owner has put a *hold* on the format, so that it does not rise. `None` also if the node's release
-    /// does not know holds.
+    /// `None` also if the node's release does not know holds.
     pub format_held: Option<bool>,
     /// Which certificates the node accepts.
     pub keys: Option<KeysReport>,
-    /// When the node's certificate expires, in seconds since 1970.
     pub keys_expiry_seconds: Option<u64>,
     /// The earliest expiry of a certificate that an invitation has issued and that is in use, in seconds since 1970.
     pub invited_expiry_seconds: Option<u64>,
     pub tree_snapshots: Option<SnapshotsReport>,
     pub backups: Option<BackupsReport>,
-    /// The node's clock, compared with that of the machine that has asked.
     pub clock: Option<ClockOffset>,
-    /// The changes that mounts with write-behind have lost, oldest first.
+    /// Oldest first.
     pub losses: Vec<LossReport>,
-    /// The programs that mounts refuse, or have restarted. Oldest first.
+    /// Oldest first.
     pub incidents: Vec<IncidentReport>,
 }
 
@@ -146,17 +137,15 @@ impl NodeReport {
         if self.witness.is_some() { format!("{} (witness)", self.role) } else { self.role.clone() }
     }
 
-    /// The part of a report that the node's status gives. `Err`: why the node has not responded.
+    /// `Err`: why the node has not responded.
     pub fn of(id: NodeId, address: SocketAddr, response: Result<NodeStatus, String>) -> NodeReport {
         let (status, error) = match response {
-            // Another node uses this address now.
             Ok(status) if status.node != id => (None, Some(format!("node {} responds there", status.node))),
             Ok(status) => (Some(status), None),
             Err(why) => (None, Some(why)),
         };
-        // A client with a scoped certificate gets an incomplete status, in which the node has zeroed many fields, among
-        // them `pid`. No process has the id 0, so `pid` tells whether the status is complete. Below, those fields are
-        // read only from a complete status, so that the report has `None` instead of a false zero.
+        // For a client with a scoped certificate, the node zeroes many fields of its status, among them `pid`. The
+        // report must have `None` for them instead of a false zero.
         let complete = status.as_ref().filter(|status| status.pid != 0);
         let complete_replica = complete.map(|status| &status.replica);
         // For the fields that every client gets, such as the role.
@@ -217,7 +206,6 @@ impl NodeReport {
         }
     }
 
-    /// Add what only the metrics of the node tell.
     pub fn with_metrics(self, metrics: &str) -> NodeReport {
         let number = |name| series::number(metrics, name);
         let format = |name| number(name).map(|format| format as u32);
@@ -250,13 +238,12 @@ impl NodeReport {
         }
     }
 
-    /// How far the node has caught up, and how long it will need. `None`: it lacks little or nothing.
     pub fn progress(&self) -> Option<String> {
         self.catch_up.as_ref().map(catching_up::describe)
     }
 
-    /// Whether the node does not keep up with the leader. That includes every node that the leader reports as not
-    /// [ready](Self::ready), even if the cause is a full disk or a lost connection.
+    /// This includes every node that the leader reports as not [ready](Self::ready), even if the cause is a full disk
+    /// or a lost connection.
     pub fn is_behind(&self) -> bool {
         let lacks_many_entries = self.lag.is_some_and(|lag| lag >= LAG_ENTRIES);
         self.ready == Some(false) || self.catch_up.is_some() || lacks_many_entries
@@ -266,13 +253,11 @@ impl NodeReport {
         self.error.is_none()
     }
 
-    /// Whether the node has been down for so short a time that its machine may only be rebooting.
     pub(super) fn may_be_rebooting(&self) -> bool {
         self.down_seconds.is_some_and(|seconds| seconds < REBOOT_SECONDS_MAX)
     }
 
-    /// Whether the node cannot use its data directory, or lacks a file that its next start needs. Such a node may
-    /// report a full disk too, but deleting files would not help.
+    /// Such a node may report a full disk too, but deleting files would not help.
     pub fn has_storage_fault(&self) -> bool {
         self.data_missing.is_some() || self.disk_unusable.is_some()
     }
@@ -290,7 +275,6 @@ fn keys_report(metrics: &str) -> Option<KeysReport> {
     })
 }
 
-/// Fill in how far each node lags behind the leader.
 pub fn with_lags(mut reports: Vec<NodeReport>) -> Vec<NodeReport> {
     let leader = leader(&reports);
     let end = reports.iter().find(|report| Some(report.id) == leader).and_then(|report| report.last_log);
@@ -300,14 +284,13 @@ pub fn with_lags(mut reports: Vec<NodeReport>) -> Vec<NodeReport> {
     reports
 }
 
-/// The current leader. If several nodes report that they lead, it is the one with the highest term.
 pub fn leader(reports: &[NodeReport]) -> Option<NodeId> {
     let leaders = reports.iter().filter(|report| report.role == "leader");
     leaders.max_by_key(|report| report.term).map(|report| report.id)
 }
 
-/// One field of the reports, selected by `part`. Each node reports facts about the whole tree, and may be behind. So
-/// the value is taken from the node that has applied the most entries, among those that have reported this field.
+/// Each node reports facts about the whole tree, and may be behind. So the field `part` is taken from the node that has
+/// applied the most entries.
 pub fn newest<T>(reports: &[NodeReport], part: fn(&NodeReport) -> &Option<T>) -> Option<&T> {
     let known = reports.iter().filter(|report| part(report).is_some());
     part(known.max_by_key(|report| report.applied)?).as_ref()

@@ -13,28 +13,23 @@ use crate::label;
 use keelfs_net::NodeId;
 use std::collections::BTreeMap;
 
-/// The value of one series in the text `metrics`. `series` is the name, with the labels if there are any.
 pub fn value(metrics: &str, series: &str) -> Option<f64> {
     metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.trim().parse().ok())
 }
 
-/// Like [`value`], for a series whose values are whole numbers.
 pub fn number(metrics: &str, series: &str) -> Option<u64> {
     value(metrics, series).map(|value| value as u64)
 }
 
-/// The value that a metric has for one member.
 pub fn of_member(metrics: &str, name: &str, member: NodeId) -> Option<u64> {
     number(metrics, &with_label(name, label::MEMBER, member))
 }
 
-/// The values that a metric has for all members.
 pub fn by_member(metrics: &str, name: &str) -> BTreeMap<NodeId, u64> {
     let all = labelled(metrics, name, label::MEMBER);
     all.into_iter().filter_map(|(member, value)| Some((member.parse().ok()?, value))).collect()
 }
 
-/// The series of a metric with one label.
 pub fn with_label(name: &str, label: &str, label_value: impl std::fmt::Display) -> String {
     format!("{name}{{{label}=\"{label_value}\"}}")
 }
@@ -56,7 +51,7 @@ pub fn flagged(metrics: &str, name: &str, label: &str) -> Vec<String> {
     found.map(String::from).collect()
 }
 
-/// The reason of a fault, from a line such as `keelfs_mount_down{reason="…"} 1`. Without a fault there is no such line.
+/// The reason of a fault, from a line such as `keelfs_mount_down{reason="…"} 1`.
 pub fn reason(metrics: &str, name: &str) -> Option<String> {
     flagged(metrics, name, label::REASON).into_iter().next()
 }

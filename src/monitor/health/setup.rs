@@ -1,8 +1,4 @@
 //! Problems in the setup of the nodes: their certificates, and their programs.
-//!
-//! All nodes should trust the same CAs, and know the same revoked certificates. Each node reports the length and a hash
-//! of both lists in its [`KeysReport`], so that they can be compared here. Certificates must also be replaced before
-//! they expire.
 
 use super::formats;
 use super::problem::Problem;
@@ -12,8 +8,7 @@ use keelfs_net::keys::EXPIRY_WARNING;
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
-/// How to restart a node that an upgrade of the package has left running. Machines take *turns* to restart their nodes,
-/// so that the cluster keeps its majority.
+/// How to restart a node that an upgrade of the package has left running.
 pub const TO_RESTART_IN_TURN: &str = "run `dpkg-reconfigure keelfs` on its machine, which waits for the turn again. \
                                              `systemctl restart keelfs` does not wait, and may pause all machines";
 
@@ -41,7 +36,6 @@ pub fn setup(reports: &[NodeReport]) -> Vec<Problem> {
     problems
 }
 
-/// The certificates that expire soon: those of the nodes, and those that invitations have issued.
 fn expiring(reports: &[NodeReport]) -> Vec<Problem> {
     let now_seconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let mut problems = Vec::new();
@@ -62,22 +56,19 @@ fn expiring(reports: &[NodeReport]) -> Vec<Problem> {
     problems
 }
 
-/// The days until an expiry, if that is soon enough for a warning.
 fn days_if_soon(expiry_seconds: Option<u64>, now_seconds: u64) -> Option<u64> {
     let seconds_left = expiry_seconds?.saturating_sub(now_seconds);
     (seconds_left < EXPIRY_WARNING.as_secs()).then(|| seconds_left.div_ceil(86_400))
 }
 
-/// What a node reports about a list of certificates, so that the lists of all nodes can be compared.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ListDigest {
     length: u64,
     hash: u64,
 }
 
-/// Group the nodes by the list that `digest_of` selects, and describe each group by the length of its list. For
-/// example, `1 on node 1, 2; 2 on node 3` says that the list of node 3 has two items. `None`: all nodes have the same
-/// list.
+/// Groups the nodes by their lists. For example, `1 on node 1, 2; 2 on node 3` says that the list of node 3 has two
+/// items. `None`: all nodes have the same list.
 fn groups(keys: &[(NodeId, KeysReport)], digest_of: impl Fn(&KeysReport) -> ListDigest) -> Option<String> {
     let mut groups: BTreeMap<ListDigest, Vec<String>> = BTreeMap::new();
     for (node, report) in keys {

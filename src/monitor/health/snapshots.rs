@@ -1,7 +1,6 @@
 //! The snapshots of the tree, as the metrics of a node tell them, and their problems.
 //!
-//! A user takes a *manual* snapshot, or a *schedule* takes snapshots at intervals. Snapshots keep the data of deleted
-//! files on disk, and the cluster deletes none of them to make room.
+//! Snapshots keep the data of deleted files on disk, and the cluster deletes none of them to make room.
 
 use super::problem::Problem;
 use super::series::{labelled, number};
@@ -18,9 +17,8 @@ const NAMED_MAX: usize = 3;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SnapshotsReport {
     pub count: u64,
-    /// The name of the newest snapshot.
     pub newest: Option<String>,
-    /// When the newest snapshot was taken, since 1970.
+    /// Since 1970.
     pub newest_seconds: Option<u64>,
     /// The data that only snapshots still have.
     pub disk_bytes: u64,
@@ -66,8 +64,7 @@ impl SnapshotsReport {
         (!self.failing_schedules.is_empty()).then(|| Problem::warning("schedule-fails", what, advice))
     }
 
-    /// A warning that snapshots keep space, which names the largest ones. The caller shows the warning only if a disk
-    /// is short of space.
+    /// The caller shows this warning only if a disk is short of space.
     pub fn kept_space(&self) -> Option<Problem> {
         // Freeing less than the body of one large write would not help.
         let is_much = |bytes: u64| bytes >= BODY_BYTES_MAX as u64;

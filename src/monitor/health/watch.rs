@@ -1,7 +1,4 @@
 //! The overview of a whole cluster, once or again and again.
-//!
-//! `keelfs status` takes one sample. `keelfs top` and the status page take one every few seconds, and so can show more:
-//! two samples give rates, and the members of an earlier sample are still listed when no node responds any more.
 
 use super::backups::BackupsReport;
 use super::clients::{self, ClientReport, PathReport};
@@ -24,9 +21,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// The time limit for getting the members, or their addresses, or the leader's roster and activity.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Rates are computed since the previous sample. If that sample is older than this, the overview has no rates.
+/// If the previous sample is older than this, the overview has no rates.
 const RATES_MAX: Duration = Duration::from_secs(30);
 
 /// The cluster at one moment.
@@ -57,7 +53,6 @@ pub struct Overview {
 }
 
 impl Overview {
-    /// A problem as one line, with the name of its machine.
     pub fn describe(&self, problem: &Problem) -> String {
         printable(problem.with_label(|id| self.report(id).map(NodeReport::label)).as_bytes())
     }
@@ -66,8 +61,7 @@ impl Overview {
         self.nodes.iter().map(|node| &node.report).find(|report| report.id == id)
     }
 
-    /// Add a problem that only the caller's machine can see. That may worsen `state`. The summary begins with the
-    /// words for that state, such as "healthy", so these words are replaced too.
+    /// Add a problem that only the caller's machine can see. That may worsen the verdict.
     pub fn add_problem(&mut self, problem: Problem) {
         self.problems.push(problem);
         self.problems.sort_by_key(|problem| problem.severity);
@@ -76,8 +70,8 @@ impl Overview {
         self.state = state;
     }
 
-    /// Mark the cluster as unavailable. This is for a caller whose own request has reached no majority, although the
-    /// reports of the nodes may look healthy.
+    /// This is for a caller whose own request has reached no majority, although the reports of the nodes may look
+    /// healthy.
     pub fn note_missing_majority(&mut self) {
         if self.state != ClusterHealth::Unavailable {
             self.state = ClusterHealth::Unavailable;
@@ -117,9 +111,7 @@ pub struct Watch {
     client: ClusterClient,
     /// The members at the last response of any node. They are shown for as long as no node responds.
     last_members: Option<Members>,
-    /// The totals at the previous sample, from which the next rates are computed.
     last_totals: Totals,
-    /// Since when each node without a response is down.
     down_since: BTreeMap<NodeId, Instant>,
     shows_paths: bool,
 }
@@ -130,7 +122,6 @@ struct Members {
     addresses: BTreeMap<NodeId, SocketAddr>,
 }
 
-/// How many requests each node had answered up to one moment.
 struct Totals {
     at: Instant,
     work: BTreeMap<NodeId, Work>,
@@ -142,7 +133,6 @@ impl Watch {
         Watch { client, last_members: None, last_totals, down_since: BTreeMap::new(), shows_paths: false }
     }
 
-    /// Whether to include the busiest paths.
     pub fn with_paths(self, shows_paths: bool) -> Watch {
         Watch { shows_paths, ..self }
     }
@@ -161,8 +151,7 @@ impl Watch {
     /// Take a sample of the members in `roster`, which may come from any node.
     pub async fn sample_of(&mut self, mut roster: Roster, addresses: BTreeMap<NodeId, SocketAddr>) -> Overview {
         let (reports, metrics) = gather_members(&self.client, &roster, addresses.clone()).await;
-        // Only the leader's roster says which nodes the leader reaches, so it replaces the given one. The leader is
-        // also asked for the activity: the recent changes, by client and by path.
+        // Only the leader's roster says which nodes the leader reaches, so it replaces the given one.
         let leader_and_address = leader(&reports).and_then(|leader| Some((leader, *addresses.get(&leader)?)));
         let mut activity = Activity::default();
         if let Some((leader, address)) = leader_and_address {
@@ -182,9 +171,8 @@ impl Watch {
         Some(Members { roster, addresses })
     }
 
-    /// Fill in for how long each node has been down. Usually the leader reports the time since the node last responded
-    /// to it. But there may be no leader, or a new one to which the node has never responded. Then the count continues
-    /// from the previous sample, or begins now if the node was not down in that sample.
+    /// Usually the leader reports for how long a node has been down. But there may be no leader, or a new one to which
+    /// the node has never responded. Then the count continues from the previous sample.
     fn keep_down_times(&mut self, nodes: &mut [Member]) {
         let now = Instant::now();
         let before = std::mem::take(&mut self.down_since);
@@ -225,7 +213,7 @@ fn overview(
     let state = ClusterHealth::of(&problems);
     let readiness = Readiness::of(&reports, roster);
     let leader = leader(&reports);
-    // The size of the tree comes from the leader if possible, because followers may be behind.
+    // Followers may be behind.
     let best_metrics = leader.and_then(|leader| metrics.get(&leader)).or_else(|| metrics.values().next());
     let of_tree = |series| number(best_metrics?, series);
     let storage = Storage {

@@ -1,8 +1,4 @@
 //! Which nodes are witnesses, and what they keep for data nodes that are away.
-//!
-//! A *witness* is a node that votes, but frees the contents of files once enough of the other nodes, the *data nodes*,
-//! have confirmed that they store them. While a data node is away, the witness may have to keep all new contents, and
-//! its disk fills up.
 
 use super::series::{number, of_member};
 use crate::names;
@@ -14,8 +10,7 @@ use serde::Serialize;
 pub struct WitnessReport {
     /// The data of files that too few data nodes have confirmed. `None`: the witness does not respond.
     pub kept_bytes: Option<u64>,
-    /// The data nodes that are away: down, cut off, full or far behind. Only the reports of all nodes together show
-    /// them, so the module `gather` fills this in.
+    /// The data nodes that are away: down, cut off, full or far behind. The module `gather` fills this in.
     pub kept_for: Vec<NodeId>,
 }
 

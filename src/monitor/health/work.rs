@@ -1,8 +1,6 @@
 //! How many changes and reads a node answers, and how fast.
 //!
-//! The metrics of a node count its requests since its start. A [`Work`] is one sample of these totals, and the
-//! difference between two samples gives [`Rates`]. Reads that a mount answers from its cache reach no node, and so are
-//! not counted.
+//! Reads that a mount answers from its cache reach no node, and so are not counted.
 
 use super::series::{value, with_label};
 use crate::{label, names};
@@ -10,8 +8,7 @@ use serde::Serialize;
 use std::ops::AddAssign;
 use std::time::Duration;
 
-/// The types of requests from clients that change the tree, and those that read it. Each is a value of the label
-/// [`label::TYPE`]: the name of the request in snake case.
+/// Values of the label [`label::TYPE`]: the names of requests in snake case.
 const CHANGES: [&str; 1] = ["submit"];
 const READS: [&str; 4] = ["run_query", "read_file", "leased_query", "leased_read"];
 
@@ -22,8 +19,6 @@ pub struct Work {
     reads: Total,
 }
 
-/// Sums over all changes, or over all reads: the number of requests, the time taken to answer them, and the
-/// bytes of file data that they wrote or read.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Total {
     count: f64,
@@ -41,14 +36,13 @@ pub struct Rates {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Rate {
     pub per_second: f64,
-    /// The average time of an answer, in milliseconds. `None`: there was none.
+    /// The average time of an answer. `None`: there was none.
     pub milliseconds: Option<f64>,
     /// The data of files in the requests and their answers.
     pub bytes_per_second: f64,
 }
 
 impl Work {
-    /// From metrics in the text format of Prometheus.
     pub fn parse(metrics: &str) -> Work {
         Work {
             changes: Total::parse(metrics, &CHANGES, names::WRITTEN_BYTES),
@@ -66,19 +60,15 @@ impl Work {
 }
 
 impl Total {
-    /// The sum over these types of requests. `bytes_counter` names the metric with their data.
     fn parse(metrics: &str, types: &[&str], bytes_counter: &str) -> Total {
-        // The durations are a histogram. Its series `_count` counts the requests, and `_sum` adds up their seconds.
         let sum_of = |suffix| {
             let name = format!("{}_{suffix}", names::REQUEST_DURATION_SECONDS);
             types.iter().filter_map(|request_type| value(metrics, &with_label(&name, label::TYPE, request_type))).sum()
         };
-        // In the text, the name of each counter has the suffix `_total`.
         let bytes = value(metrics, &format!("{bytes_counter}_total")).unwrap_or(0.0);
         Total { count: sum_of("count"), seconds: sum_of("sum"), bytes }
     }
 
-    /// `None`: the count has fallen, so the node has restarted.
     fn since(&self, earlier: &Total, elapsed: Duration) -> Option<Rate> {
         let count = self.count - earlier.count;
         let seconds = self.seconds - earlier.seconds;
@@ -101,7 +91,6 @@ impl AddAssign for Rates {
 
 impl AddAssign for Rate {
     fn add_assign(&mut self, other: Rate) {
-        // In the combined average time, each of the two averages counts in proportion to its rate of answers.
         let weighted = |rate: &Rate| rate.milliseconds.unwrap_or(0.0) * rate.per_second;
         let weighted_sum = weighted(self) + weighted(&other);
         self.per_second += other.per_second;

@@ -1,7 +1,4 @@
-//! The metrics of the nightly backups.
-//!
-//! Each machine that makes nightly backups records their outcome in an extended attribute of the tree's root. So every
-//! node can report them. Each metric has one value for each such machine.
+//! The metrics of the nightly backups. Their records are in the tree, so every node can report them.
 
 use super::text::Writer;
 use crate::{label, names};
@@ -21,8 +18,7 @@ pub fn write(writer: &mut Writer, state: &State) -> Result {
     };
     let help = "1 if the last nightly backup of the machine has failed";
     gauges(names::BACKUP_FAILED, help, &|record| record.has_failed.into())?;
-    // Each record names the directory in which its machine puts the archives. Several machines may share a directory,
-    // so whether one record is overdue depends on all `records`.
+    // Several machines may share a directory, so whether one record is overdue depends on all `records`.
     let help = "1 if no nightly backup in its directory was reported in time";
     gauges(names::BACKUP_OVERDUE, help, &|record| records.is_overdue(record, SystemTime::now()).into())?;
     let help = "The time of the newest backup that it has seen there, since 1970; 0: none";

@@ -1,12 +1,5 @@
 //! The metrics of a node and of a mount, in the text format of Prometheus.
 //!
-//! | file | contents |
-//! |---|---|
-//! | `text` | the format |
-//! | `node`, `mount` | what a node and a mount report |
-//! | `process` | what both report about their process |
-//! | `backups`, `network`, `own_mount`, `snapshots`, `storage`, `upkeep` | further parts of a node's report |
-//!
 //! Counting happens where the work is done ([`keelfs_base::telemetry::timings`]). All other values are read when
 //! somebody asks.
 //!

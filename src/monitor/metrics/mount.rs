@@ -5,7 +5,6 @@ use super::text::text;
 use keelfs_fuse::Activity;
 use std::sync::Arc;
 
-/// The current metrics of a mount, as text. `activity` has the counters that the mount updates while it works.
 pub fn mount_metrics(activity: Arc<Activity>) -> String {
     text(move |writer| {
         process::write(writer)?;
@@ -21,7 +20,6 @@ pub fn mount_metrics(activity: Arc<Activity>) -> String {
             "Files and directories that are delegated to the mount",
             write_behind.borrowed_inodes as u64,
         )?;
-        // With write-behind, a change is "completed" once its system call has returned, before the cluster has it.
         writer.gauge(
             "keelfs_queued_changes",
             "Completed changes that are not durable yet",

@@ -1,8 +1,4 @@
 //! The metrics of a node.
-//!
-//! Nearly all values are read from the replica at the moment when somebody asks. `NodeMetrics::write` calls one
-//! function for each topic, in the order of the output. Each metric is written with its help text, which says what it
-//! means.
 
 use super::storage::StorageFault;
 use super::text::{Writer, text};
@@ -63,13 +59,11 @@ impl NodeMetrics {
         }
     }
 
-    /// Also report the data that the node's server has moved, and the node's certificates.
     pub fn with(self, traffic: Arc<Traffic>, keys: Option<Keys>) -> NodeMetrics {
         NodeMetrics { traffic, keys, ..self }
     }
 
-    /// Also report the size of the disk that has this directory, and the result of the check, which may wait for that
-    /// disk.
+    /// `check` may wait for the disk.
     pub fn with_disk(
         self,
         data_directory: PathBuf,
@@ -78,12 +72,11 @@ impl NodeMetrics {
         NodeMetrics { data_directory, check_storage: Arc::new(check), ..self }
     }
 
-    /// Also report how often the node has crashed lately.
     pub fn with_crashes(self, crashes: impl Fn() -> u64 + Send + Sync + 'static) -> NodeMetrics {
         NodeMetrics { crashes: Arc::new(crashes), ..self }
     }
 
-    /// Count the changes of leaders until `stop`. A time without a leader is no change if the same leader returns.
+    /// A time without a leader is no change if the same leader returns.
     pub async fn count_leaders(self, stop: CancellationToken) {
         let mut changes = self.replica.leader();
         let mut last_leader = None;
@@ -96,7 +89,6 @@ impl NodeMetrics {
         }
     }
 
-    /// All metrics of the node, as they are now.
     pub fn text(&self) -> String {
         let node = self.clone();
         text(move |writer| node.write(writer))
@@ -111,10 +103,8 @@ impl NodeMetrics {
         identity(writer, &status)?;
         let help = "How often in a row this node has ended without being stopped; 0 after an hour of running";
         writer.gauge(names::CRASHES, help, (self.crashes)())?;
-        // `own_mount` detects that this node's mount hangs by checking whether the mount still renews its session.
-        // Sessions that were opened up to this log index may belong to an earlier mount.
         let log_end_at_start = self.replica.node_start().log_end;
-        // `compute` moves the node's other tasks to another thread, so that heartbeats continue if this takes long.
+        // Heartbeats must continue if this takes long.
         compute(|| own_mount::write(writer, &state, log_end_at_start))?;
         raft(writer, &status, self)?;
         members(writer, &self.replica, &gauges)?;
@@ -170,7 +160,7 @@ fn traffic(writer: &mut Writer, Traffic { written, read }: &Traffic) -> Result {
 fn raft(writer: &mut Writer, status: &NodeStatus, metrics: &NodeMetrics) -> Result {
     let replica = &status.replica;
     let leads = replica.leader == Some(status.node);
-    // `replica.leader` may name a leader that is out of reach by now. So ask for recent contact with a leader instead.
+    // `replica.leader` may name a leader that is out of reach by now.
     let has_leader = metrics.replica.hears_leader(LEADERLESS_TIME);
     let help = "1 if a leader with a majority is within reach of this node, so that it can serve";
     writer.gauge("keelfs_raft_has_leader", help, u64::from(has_leader))?;
@@ -192,13 +182,11 @@ fn raft(writer: &mut Writer, status: &NodeStatus, metrics: &NodeMetrics) -> Resu
     writer.gauge("keelfs_differing_nodes", "Nodes whose state differed in the last comparison", differing)
 }
 
-/// The condition of each member. Every node knows which members shut down. Only the leader knows the rest, so on other
-/// nodes those metrics have no values.
+/// Every node knows which members shut down. Only the leader knows the rest, so on other nodes those metrics have no
+/// values.
 fn members(writer: &mut Writer, replica: &Replica, gauges: &Gauges) -> Result {
     let roster = replica.roster();
-    // The members that respond, and are neither full nor behind. `None` unless this node leads.
     let ready = replica.ready_members();
-    // A machine announces its shutdown by opening a session with a known label.
     let stopping: BTreeSet<_> =
         replica.state().session_labels().filter_map(|label| Intent::parse(label)?.node()).collect();
     let members = roster.nodes.keys().map(|node| (node, u64::from(stopping.contains(node))));
@@ -228,7 +216,6 @@ fn members(writer: &mut Writer, replica: &Replica, gauges: &Gauges) -> Result {
     writer.gauges("keelfs_member_lag_entries", "Entries that the member is not known to have", label::MEMBER, lag)
 }
 
-/// On a node without a certificate, these metrics have no values.
 fn keys(writer: &mut Writer, summary: Option<Summary>) -> Result {
     let mut gauge = |name, help, value: fn(Summary) -> u64| writer.gauge_if_known(name, help, summary.map(value));
     gauge(names::KEYS_AUTHORITIES, "CAs that this node trusts", |keys| keys.authorities)?;
@@ -295,12 +282,10 @@ fn storage(writer: &mut Writer, status: &ReplicaStatus, gauges: &Gauges) -> Resu
 }
 
 fn disk(writer: &mut Writer, metrics: &NodeMetrics) -> Result {
-    // The size is the used blocks plus those that any user may still fill. So, as for the percentage of df(1), the free
-    // blocks that are reserved for root do not count.
+    // As for the percentage of df(1), the free blocks that are reserved for root do not count.
     let disk = rustix::fs::statvfs(&metrics.data_directory).ok();
     let size = disk.map(|disk| (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail) * disk.f_frsize);
     writer.gauge_if_known(names::DISK_SIZE_BYTES, "Size of the file system with the data directory", size)?;
-    // The check may wait for the disk. `compute` lets the node's other tasks continue meanwhile, on another thread.
     let fault = compute(|| (metrics.check_storage)()).err();
     super::storage::write(writer, fault)?;
     writer.gauge(names::DISK_HANGS, "1 while the disk completes no write", u64::from(metrics.replica.disk_hangs()))
@@ -320,26 +305,19 @@ fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Re
     writer.gauge("keelfs_scrub_repaired_parts", "Those of them that were repaired", scrub.mended)
 }
 
-/// The mounts with write-behind, and their *losses*: changes that a mount had confirmed, but the cluster never got.
 fn write_behind(writer: &mut Writer, state: &State) -> Result {
-    // This only lists the delegations. The `Cause` is merely copied into each item, for callers that go on to recall
-    // the delegations, so any value will do here.
+    // This only lists the delegations, so any `Cause` will do.
     let lent = state.delegations_below(keelfs_fs::Ino::ROOT, keelfs_fs::Cause::View);
-    // `Some(true)`: the delegation exists, and another client waits for its end.
     let awaited = lent.iter().filter(|entry| state.is_recalled(entry.delegation) == Some(true)).count();
     writer.gauge("keelfs_delegations", "Mounts that hold delegations for write-behind", lent.len() as u64)?;
     writer.gauge("keelfs_delegations_awaited", "Those of them for which other clients wait", awaited as u64)?;
-    // A delegation is *abandoned* if it ends although its mount has not returned it, and so perhaps with a loss.
     let help = "When such a mount last fell silent for good; 0: not lately";
     writer.gauge("keelfs_delegation_abandoned_timestamp_seconds", help, state.last_abandoned().seconds)?;
-    // An overdue holder is a mount that has a delegation, and has been silent beyond its session's lifetime. It is
-    // counted as a loss, although it may still come back.
+    // An overdue borrower is counted as a loss, although it may still come back.
     let losses = state.recorded_losses().count() + state.overdue_borrowers().count();
     writer.gauge(names::LOSSES, "Recorded losses of such mounts, and those that are silent now", losses as u64)
 }
 
-/// The programs that have lost a lock or changes, by what became of them. A mount has *restarted* such a program, or
-/// has *fenced* it and refuses its changes. A container or service that waits for a restart by hand is *stranded*.
 fn programs(writer: &mut Writer, state: &State) -> Result {
     let (restarted, not_restarted): (Vec<_>, Vec<_>) = state.incidents().partition(|incident| incident.is_restarted);
     let (stranded, fenced): (Vec<_>, Vec<_>) = not_restarted.into_iter().partition(|incident| incident.is_stranded());

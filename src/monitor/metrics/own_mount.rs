@@ -1,9 +1,9 @@
-//! Whether the node's own mount works: the separate process that `keelfs serve --mount` runs beside the node. The node
-//! reports this, because a mount that cannot start, or that hangs, cannot serve metrics.
+//! Whether the mount of `keelfs serve --mount` works. The node reports this, because a mount that cannot start, or that
+//! hangs, cannot serve metrics.
 //!
 //! The node sends no request to the mount, because a thread that waits in a hanging mount would keep the node from
-//! ending. The node looks at the mount's session instead. A live mount renews its session, and opens a new one if that
-//! session has ended. A mount that no program has used yet has no session, so a hang of such a mount stays unnoticed.
+//! ending. The node looks at the mount's session instead. A mount that no program has used yet has no session, so a
+//! hang of such a mount stays unnoticed.
 
 use super::text::Writer;
 use crate::names;
@@ -14,12 +14,9 @@ use parking_lot::Mutex;
 use std::fmt::Result;
 use std::sync::OnceLock;
 
-/// The reason that [`names::MOUNT_DOWN`] gives for a mount that hangs.
 pub const MOUNT_IS_SILENT: &str = "its process runs, but no longer answers the cluster";
 
-/// What the node's process knows of its mount.
 pub enum OwnMount {
-    /// The mount has failed, for this reason.
     Down(String),
     /// The mount has a running process, which may work or hang.
     Served(MountProcess),
@@ -36,16 +33,14 @@ pub struct MountProcess {
 
 type Check = Box<dyn Fn() -> OwnMount + Send + Sync>;
 
-/// Tells what has become of the mount. The code that supervises the mount sets this function. That code runs in the
-/// node's process, but cannot pass the function through the `Node`, which knows nothing of mounts.
+/// The code that supervises the mount cannot pass this function through the `Node`, which knows nothing of mounts.
 static CHECK: OnceLock<Check> = OnceLock::new();
 /// The last mount process that was seen with a session.
 static LAST_SEEN: Mutex<Option<SeenProcess>> = Mutex::new(None);
 
 struct SeenProcess {
     pid: u32,
-    /// How the label of its session begins: `MACHINE, process PID, mount `. This is remembered, because the machine may
-    /// be renamed later, while the label keeps the old name.
+    /// How the label of its session begins. The machine may be renamed later, while the label keeps the old name.
     label_start: String,
 }
 
@@ -54,13 +49,11 @@ pub fn report_own_mount(check: impl Fn() -> OwnMount + Send + Sync + 'static) {
     CHECK.get_or_init(|| Box::new(check));
 }
 
-/// Write whether the mount is down, and why. `log_end_at_start` is the index of the last entry that the node's log had
-/// when the node started.
+/// `log_end_at_start` is the last index that the node's log had when the node started.
 pub fn write(writer: &mut Writer, state: &State, log_end_at_start: LogIndex) -> Result {
     let failure = match CHECK.get().map(|check| check()) {
         Some(OwnMount::Down(why)) => Some(why),
         Some(OwnMount::Served(process)) if hangs(process, state, log_end_at_start) => Some(MOUNT_IS_SILENT.into()),
-        // The mount works, or is foreign, or this node has no mount.
         _ => None,
     };
     writer.fault(names::MOUNT_DOWN, "1 while the mount beside this node does not work", failure)
@@ -76,10 +69,9 @@ fn hangs(process: MountProcess, state: &State, log_end_at_start: LogIndex) -> bo
         None => session_label(process.pid, "mount "),
     };
 
-    // The label alone can match the session of an earlier mount: after a power failure, that session may still exist,
-    // and the new mount may get the same process id. The id of a session tells the two apart, because it is the log
-    // index at which the session was opened. A mount that this node has started has opened its sessions after the
-    // node's start. For a mount that is older than the node, no such limit is known.
+    // After a power failure, the session of an earlier mount may still exist, with the same process id in its label.
+    // The id of a session tells the two apart, because it is the log index at which the session was opened. For a mount
+    // that is older than the node, no such limit is known.
     let after = if process.is_older_than_node { SessionId(0) } else { SessionId(log_end_at_start.0) };
     let Some(session) = newest_session(state, &label_start, after) else {
         // A mount that never had a session is only unused. One that had a session should have opened a new one.
@@ -89,8 +81,7 @@ fn hangs(process: MountProcess, state: &State, log_end_at_start: LogIndex) -> bo
     is_silent(&session)
 }
 
-/// The newest session whose label begins with `label_start`, among those with an id above `after`. The state lists its
-/// sessions in pages, the oldest first.
+/// The state lists its sessions in pages, the oldest first.
 fn newest_session(state: &State, label_start: &str, mut after: SessionId) -> Option<SessionEntry> {
     let mut newest = None;
     while let Ok(Answer::Sessions(page)) = state.answer(&Query::Sessions { after, limit: u32::MAX })

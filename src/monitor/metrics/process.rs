@@ -30,7 +30,6 @@ pub fn write(writer: &mut Writer) -> Result {
     writer.gauge("process_resident_memory_bytes", "Memory of this process", resident_bytes())?;
     let files = read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64);
     writer.gauge("process_open_fds", "Open files and connections of this process", files)?;
-    // `current` is `None` if there is no limit.
     let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     writer.gauge("process_max_fds", "The most files and connections that this process may open", files_max)
 }
@@ -41,8 +40,7 @@ fn elapsed(clock: ClockId) -> Duration {
 
 /// The start of this process, since 1970.
 fn started() -> Duration {
-    // /proc gives the start in ticks since the boot, and not as a date. So compute the age of the process, and subtract
-    // it from the current date.
+    // /proc gives the start in clock ticks since the boot.
     let start_ticks = Stat::from_file("/proc/self/stat").map_or(0, |stat| stat.starttime);
     let age = elapsed(ClockId::Boottime).saturating_sub(Duration::from_millis(start_ticks * CLOCK_TICK_MS));
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(age)

@@ -11,23 +11,20 @@ use std::fmt::Result;
 use std::time::Instant;
 
 /// If counting the sizes took 1 s, the result is reused for 100 s. So counting takes at most a hundredth of the node's
-/// time, however often somebody asks for the metrics.
+/// time.
 const REUSE_FACTOR: u32 = 100;
 
 /// A cache of the sizes of the snapshots, which take long to count.
 #[derive(Default)]
 pub struct Sizes(Mutex<SizeCount>);
 
-/// The result of counting the sizes once. A snapshot is identified by the log index at which it was taken.
 #[derive(Clone, Default)]
 struct SizeCount {
     sizes: BTreeMap<LogIndex, SnapshotSize>,
-    /// Until when this count is used. `None`: nothing was counted yet.
     valid_until: Option<Instant>,
 }
 
 impl Sizes {
-    /// The cached sizes, which are counted again first if they have expired.
     fn current(&self, replica: &Replica) -> SizeCount {
         compute(|| {
             let mut count = self.0.lock();
@@ -43,7 +40,7 @@ impl Sizes {
 
 pub fn write(writer: &mut Writer, replica: &Replica, cache: &Sizes) -> Result {
     let state = replica.state();
-    // The snapshots that contain the root directory are all snapshots. The oldest comes first.
+    // Every snapshot contains the root. The oldest comes first.
     let all = state.snapshots_with(Ino::ROOT, Ino::ROOT);
     let settings = state.snapshot_settings();
     let SizeCount { sizes, .. } = cache.current(replica);
@@ -78,7 +75,6 @@ pub fn write(writer: &mut Writer, replica: &Replica, cache: &Sizes) -> Result {
     writer.gauges(names::TREE_SNAPSHOT_SCHEDULE_FAILING, help, label::NAME, failing)
 }
 
-/// The name of a snapshot, and when it was taken, since 1970.
 fn name_and_seconds(snapshot: &SnapshotEntry) -> (String, u64) {
     (unicode(snapshot.name.as_bytes()), snapshot.time.seconds.max(0) as u64)
 }

@@ -4,7 +4,7 @@ use super::text::Writer;
 use crate::names;
 use std::fmt::Result;
 
-/// A fault of the data directory. The text is for the operator, and names the file or the directory.
+/// The text is for the operator, and names the file or the directory.
 pub enum StorageFault {
     /// The next start would lack a file.
     Missing(String),

@@ -9,11 +9,9 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use std::fmt::{self, Debug, Formatter, Result};
 
-/// Collects the text of the metrics. Each method adds one metric: its name, its help text, and its values. A metric
-/// without any value is still declared in the text.
+/// Each method adds one metric. A metric without any value is still declared in the text.
 pub struct Writer<'a>(DescriptorEncoder<'a>);
 
-/// The metrics that `write` adds, as text.
 pub fn text(write: impl Fn(&mut Writer) -> Result + Send + Sync + 'static) -> String {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(MetricSource(write)));
@@ -24,7 +22,7 @@ pub fn text(write: impl Fn(&mut Writer) -> Result + Send + Sync + 'static) -> St
     text
 }
 
-/// The crate `prometheus_client` encodes only the collectors of a registry. This makes a function into a collector.
+/// The crate `prometheus_client` encodes only the collectors of a registry.
 struct MetricSource<W>(W);
 
 impl<W> Debug for MetricSource<W> {
@@ -49,7 +47,6 @@ impl Writer<'_> {
         self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
     }
 
-    /// A gauge that has a value only if this process knows it.
     pub(crate) fn gauge_if_known(&mut self, name: &str, help: &str, value: Option<u64>) -> Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
         if let Some(value) = value {
@@ -58,7 +55,6 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// A gauge with one label. Each of `values` is a value of the label, and the gauge's value for it.
     pub fn gauges(
         &mut self,
         name: &str,
@@ -73,18 +69,17 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// A gauge for a fault. With a `reason`, it is 1, and has the reason as a label. Without one, it has no value.
+    /// With a `reason`, the gauge is 1. Without one, it has no value.
     pub fn fault(&mut self, name: &str, help: &str, reason: Option<String>) -> Result {
-        // The encoder would escape quotes and backslashes, but `keelfs status` shows the label without undoing escapes
-        // (`health::series`). So these characters are replaced.
+        // The encoder would escape quotes and backslashes, but `keelfs status` shows the label without undoing escapes.
         let series = reason.map(|why| (printable(why.as_bytes()).replace(['"', '\\'], "'"), 1));
         self.gauges(name, help, label::REASON, series)
     }
 
-    /// A value that only grows. `_total` is appended to its name.
+    /// `_total` is appended to the name.
     pub fn counter(&mut self, name: &str, help: &str, value: f64) -> Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
-        // The type parameters `NoLabelSet` and `u64`, and `None`, describe an exemplar, which no metric here has.
+        // No metric here has an exemplar.
         metric.encode_counter::<NoLabelSet, _, u64>(&value, None)
     }
 

@@ -1,5 +1,5 @@
 //! The metrics of what a node does in the background: catching up, keeping data as a witness, defragmenting files, and
-//! scrubbing, which reads the stored data to find damage.
+//! scrubbing.
 
 use super::text::Writer;
 use crate::{label, names};
@@ -22,7 +22,6 @@ pub fn write(writer: &mut Writer, replica: &Replica) -> Result {
     writer.gauge(names::SCRUB_ENDED_TIMESTAMP_SECONDS, help, replica.scrub_ended_seconds().unwrap_or(0))
 }
 
-/// The progress of each member that lacks much data, and copies it from the others.
 fn catching_up(writer: &mut Writer, replica: &Replica) -> Result {
     let members = replica.catching_up();
     let mut gauges = |name, help, value: fn(&CatchUp) -> Option<u64>| {

@@ -18,11 +18,9 @@ use serde_json::{Value, json};
 /// The most rows of each table. The commands `sessions`, `locks` and `quota` list all.
 const ROWS_MAX: usize = 100;
 
-/// Answers the route `/clients` with the four tables, as JSON.
 pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
     // Each query asks for one row more than is shown, to learn whether there are more.
     let limit = ROWS_MAX as u32 + 1;
-    // The queries list in pages, each of which begins after a given id. The first page begins after the id 0.
     let after_session = SessionId(0);
     let after_ino = Ino(0);
     let whole_tree = Ino::ROOT;
@@ -32,11 +30,10 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
 
     let mut lock_rows = Vec::new();
     for file in &files {
-        // A file with hard links has several paths. A deleted file has none, and the empty path is never shown.
+        // A deleted file has no path, and the empty path is never shown.
         let first_path = file.paths.first().map_or(&[][..], |path| &path[..]);
         let path = public_path(&tree, first_path).await;
-        // An answer never splits the locks of a file, so one file can have far more than `limit`. One more than can be
-        // shown is enough.
+        // An answer never splits the locks of a file, so one file can have far more than `limit`.
         for LockEntry { lock, standing } in file.locks.iter().take(ROWS_MAX + 1) {
             lock_rows.push(json!({
                 "path": path,
@@ -58,8 +55,7 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
         }));
     }
 
-    // These rows have no paths. `public_path` would have to look up a delegated path, and such a query waits for the
-    // mount that has the delegation. That mount may hang.
+    // These rows have no paths. The lookup of a delegated path would wait for the borrower, which may hang.
     let mut delegation_rows = Vec::new();
     for delegation in tree.ask(ask::delegations()).await? {
         delegation_rows.push(json!({
@@ -69,8 +65,6 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
         }));
     }
 
-    // The *activity* describes each mount, and its changes of the last seconds. If it cannot be fetched, the clients
-    // are still listed, without their releases, options and rates.
     let activity = tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default();
     let reports = health::clients::clients(&activity);
     let client_rows = sessions.iter().map(|session| client_row(session, &reports)).collect();
@@ -99,7 +93,6 @@ fn client_row(session: &SessionEntry, reports: &[ClientReport]) -> Value {
     })
 }
 
-/// The label of a session, or its number if it is not among `sessions`.
 fn label_of(id: SessionId, sessions: &[SessionEntry]) -> String {
     match sessions.iter().find(|session| session.session == id) {
         Some(session) => printable(session.label.as_bytes()),
@@ -107,19 +100,18 @@ fn label_of(id: SessionId, sessions: &[SessionEntry]) -> String {
     }
 }
 
-/// The path as text. `None`: not every user could list it.
+/// `None`: not every user could list the path.
 async fn public_path(tree: &Client, path: &[u8]) -> Option<String> {
     is_listed_for_all(tree, path).await.then(|| printable(path))
 }
 
-/// A table with the first [`ROWS_MAX`] rows, and a flag that says whether there are more.
 fn table(rows: Vec<Value>) -> Value {
     let has_unfetched_rows = false;
     partial_table(rows, has_unfetched_rows)
 }
 
-/// Like [`table`], for the query of locks. That query also ends a page when it has examined many inodes, so the number
-/// of rows does not tell whether more follow.
+/// The query of locks also ends a page when it has examined many inodes, so the number of rows does not tell whether
+/// more follow.
 fn partial_table(mut rows: Vec<Value>, has_unfetched_rows: bool) -> Value {
     let more = has_unfetched_rows || rows.len() > ROWS_MAX;
     rows.truncate(ROWS_MAX);

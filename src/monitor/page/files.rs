@@ -1,12 +1,10 @@
 //! The status page's file browser. It lists directories and downloads files, as far as every user may read them.
 //!
-//! The page does not know who its visitor is. So the visitor gets the permissions of "others": the last three bits of
-//! the mode. "Every user" in this file means these bits. An ACL need not be read, because its entry for others always
-//! equals them. Like the kernel, this module requires `x` on each directory of the path, and `r` on what is read.
-//! Symbolic links are shown and not followed.
+//! The page does not know who its visitor is. So the visitor gets the permissions of "others" in the mode. An ACL need
+//! not be read, because its entry for others always equals them. Symbolic links are shown and not followed.
 //!
 //! A path in a URL is percent-encoded, byte by byte, because names need not be UTF-8. The script of the page never
-//! encodes a name itself: each row of a listing has the encoded name in [`FileRow::path`].
+//! encodes a name itself, but takes it from [`FileRow::path`].
 //!
 //! Files are always sent as downloads. If a browser rendered an HTML file from the tree, the scripts in that file could
 //! do all that the status page may do.
@@ -30,7 +28,6 @@ use serde::Serialize;
 /// The bits `r` and `x` for others, in a mode.
 const READ: u32 = 0o4;
 const SEARCH: u32 = 0o1;
-/// The bytes that are percent-encoded in a URL.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// A file or directory that every user may reach.
@@ -52,23 +49,18 @@ struct FileRow {
     name: String,
     /// The percent-encoded name, which the script appends to the URL of the directory.
     path: String,
-    /// `file`, `directory`, `symlink` or `special`.
     kind: &'static str,
     size: u64,
-    /// When the content was last changed, in seconds since 1970.
+    /// In seconds since 1970.
     modified: i64,
-    /// The target of a symbolic link.
     target: Option<String>,
     /// Whether every user may read it.
     readable: bool,
 }
 
-/// Why something is not shown.
 pub enum Denied {
-    /// The path leads to nothing.
     Path,
     Permission,
-    /// The path leads to the wrong kind of object. The text says so.
     Kind(&'static str),
     Failed(Error),
 }
@@ -125,7 +117,6 @@ async fn list(State(client): State<Client>, uri: Uri) -> Result<Response, Denied
     let more = found.len() >= PAGE_ENTRIES_MAX;
     found.sort_by(|a, b| {
         let is_directory = |entry: &DirectoryEntry| entry.attributes.kind == FileKind::Directory;
-        // `false` sorts before `true`, so `b` is compared with `a` to put directories first.
         is_directory(b).cmp(&is_directory(a)).then_with(|| a.name.cmp(&b.name))
     });
     let mut entries = Vec::new();
@@ -137,7 +128,6 @@ async fn list(State(client): State<Client>, uri: Uri) -> Result<Response, Denied
 
 async fn download(State(client): State<Client>, uri: Uri) -> Result<Response, Denied> {
     let PublicFile { attributes, path } = find(&client, &uri).await?;
-    // Only the root has no name, and the root is not a file.
     let name = match path.split() {
         Some((_parent, name)) if attributes.kind == FileKind::File => name,
         _ => return Err(Denied::Kind("Only files can be downloaded.")),
@@ -157,8 +147,7 @@ async fn download(State(client): State<Client>, uri: Uri) -> Result<Response, De
             format!("attachment; filename*=UTF-8''{}", percent_encode(name.as_bytes(), ENCODED)),
         ),
     ];
-    // The stream ends when the reader has no further chunk. If the file changes, the download fails, and the browser
-    // says so.
+    // If the file changes, the download fails, and the browser says so.
     let next = |mut reader: Reader| async move {
         reader.chunk().await.map(|chunk_or_end| chunk_or_end.map(|chunk| (chunk, reader)))
     };
@@ -173,8 +162,7 @@ async fn find(client: &Client, uri: &Uri) -> Result<PublicFile, Denied> {
 }
 
 /// Whether every user can discover this path by listing directories. That takes `r` as well as `x` on each directory,
-/// whereas [`find`] needs only `x`, because its visitor knows the path already. False for a path that does not begin at
-/// the root, such as the empty path.
+/// whereas the visitor of [`find`] knows the path already.
 pub async fn is_listed_for_all(client: &Client, path: &[u8]) -> bool {
     let names = path.split(|byte| *byte == b'/').map(<[u8]>::to_vec);
     path.starts_with(b"/") && walk(client, names.collect(), READ | SEARCH).await.is_ok()
@@ -198,7 +186,6 @@ async fn walk(client: &Client, names: Vec<Vec<u8>>, needed: u32) -> Result<Publi
     Ok(found)
 }
 
-/// Whether every user has these permissions.
 fn permits(attributes: &Attributes, permissions: u32) -> bool {
     attributes.mode & permissions == permissions
 }
@@ -222,8 +209,7 @@ async fn row(client: &Client, DirectoryEntry { name, attributes, .. }: Directory
     }
 }
 
-/// The target of a symbolic link. `peek` asks the nearest node, whose state may be old. That is safe here, because a
-/// link never changes its target.
+/// `peek` may answer from an old state. That is safe, because a link never changes its target.
 async fn target(client: &Client, ino: Ino) -> Option<String> {
     let target = client.peek(ask::read_link(ino)).await.ok()?;
     Some(printable(&target))

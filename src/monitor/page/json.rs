@@ -5,12 +5,11 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Serialize;
 
-/// The value as JSON text. Empty if the value cannot be serialized.
+/// Empty if the value cannot be serialized.
 pub fn encoded(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).unwrap_or_default().into()
 }
 
-/// A response with this JSON text as its body.
 pub fn json(text: Bytes) -> Response {
     ([(CONTENT_TYPE, "application/json")], text).into_response()
 }

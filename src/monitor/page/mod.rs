@@ -1,14 +1,7 @@
 //! The status page: one HTML document that updates itself, and what it asks for.
 //!
-//! | route | content |
-//! |---|---|
-//! | `/` | the document, with its style and script |
-//! | `/overview` | the state of all nodes, as JSON |
-//! | `/clients` | mounts, locks and quotas, as JSON |
-//! | `/list/PATH`, `/download/PATH` | the tree; see [`files`] |
-//!
-//! The script asks for new data every two seconds, and the document is never reloaded. Since the document contains its
-//! style and script, an open page keeps running when the node fails, and shows that the node does not answer.
+//! The document contains its style and script, and is never reloaded. So an open page keeps running when the node
+//! fails, and shows that the node does not answer.
 //!
 //! Names of files are chosen by users, and may contain HTML. So the script inserts them only as text. As a second
 //! defence, the header `Content-Security-Policy` lets the browser run no other script, and load nothing from elsewhere.
@@ -35,11 +28,9 @@ use uuid::Uuid;
 /// Browsers that ask within this time get the same overview, so that many of them cost the nodes as much as one.
 const OVERVIEW_TIME: Duration = Duration::from_millis(900);
 
-/// How long one question about the tree may take.
 const TREE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// The routes of the page. `client` asks each node for its status, for the overview. `proxy` queries the tree, for the
-/// other routes with data.
+/// `client` asks the nodes for the overview, and `proxy` queries the tree.
 pub fn routes(client: ClusterClient, proxy: Proxy) -> Router {
     let tree = keelfs_client::Client::new(proxy, TREE_TIMEOUT);
     let cache = Arc::new(Mutex::new(OverviewCache { watch: Watch::new(client), text: None }));
@@ -58,8 +49,7 @@ struct OverviewCache {
 }
 
 async fn overview(State(cache): State<Arc<Mutex<OverviewCache>>>) -> Response {
-    // `sample` asks all nodes, and makes a new overview. The lock is held meanwhile, so that other requests wait for
-    // that overview and then share it.
+    // The lock is held during a sample, so that other requests wait for that overview and then share it.
     let mut cache = cache.lock().await;
     if let Some((at, text)) = &cache.text
         && at.elapsed() < OVERVIEW_TIME
@@ -74,15 +64,13 @@ async fn overview(State(cache): State<Arc<Mutex<OverviewCache>>>) -> Response {
     json(text)
 }
 
-/// The HTML document. Its `Content-Security-Policy` allows only styles and scripts that carry the *nonce*, a random
-/// number of this response. A script that is smuggled in through a file's name lacks the nonce, and does not run.
+/// A script that is smuggled in through a file's name lacks the nonce of this response, and does not run.
 async fn document() -> Response {
     let nonce = Uuid::new_v4().simple();
     let policy = format!(
         "default-src 'none'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; connect-src 'self'; img-src data:; \
          base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     );
-    // `page.html` is the format string: it contains `{nonce}`, `{style}` and `{script}`.
     let text = format!(
         include_str!("page.html"),
         nonce = nonce,
