@@ -2,10 +2,6 @@
 //!
 //! While the cluster is in use, its replicas are never all at the same index. So each replica reports the hash that its
 //! state had at one index: the highest that any of them had applied when the check began.
-//!
-//! With `--data`, the comparison is followed by a *scrub* on all nodes in parallel: each reads and verifies everything
-//! that it stores. With `--repair`, the nodes also repair damaged data with copies from the other nodes. Different
-//! damage on several nodes can be repaired, as long as one node has an intact copy.
 
 use crate::console::Progress;
 use crate::error::{Exit, ExitError, ExitResult};
@@ -21,28 +17,26 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How often a node that lags behind is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a node may take to report its status while it reads its disk.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The results for one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct NodeResult {
     id: NodeId,
     address: SocketAddr,
     /// The address as the members know it. Unlike `address`, it has the machine's name if the node has joined with one.
     host: String,
-    /// The hash of the node's state at the compared index, in hexadecimal.
+    /// In hexadecimal.
     state_hash: Option<String>,
     /// Why the node could not be compared or checked.
     error: Option<String>,
-    /// The first broken invariant, if any.
+    /// The first broken invariant.
     broken: Option<String>,
     /// The result of the scrub, if one was requested, or if the node knows of damage that is not repaired.
     scrub: Option<ScrubStatus>,
-    /// Names a file of the node's data directory that the node would lack at its next start, for example because
-    /// somebody has deleted it. A scrub does not notice that while the node still has the file open.
+    /// A file of the data directory that the node would lack at its next start. A scrub does not notice that while the
+    /// node still has the file open.
     data_missing: Option<String>,
     /// The node did not respond when the check began. A node that fails later has only an `error`.
     #[serde(skip)]
@@ -51,16 +45,13 @@ struct NodeResult {
     is_witness: bool,
 }
 
-/// The result of the whole check. The states were compared at the log index `index`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct CheckReport {
     index: u64,
-    /// All members responded with the same hash, no invariant is broken, and no data is left damaged.
     agree: bool,
     nodes: Vec<NodeResult>,
 }
 
-/// Compares the replicas. With `scrub`, the nodes also read their data, and with `repair`, they repair it.
 pub async fn run(remote: &Remote, scrub: bool, repair: bool) -> ExitResult<CheckReport> {
     // A certificate that is scoped to a directory sees that directory as its root.
     if remote.whole_path(&TreePath::root()) != "/" {
@@ -94,7 +85,6 @@ async fn compare(remote: &Remote, reports: &[NodeReport], index: u64) -> CheckRe
     CheckReport { index, agree: all_agree(&nodes), nodes }
 }
 
-/// Gets a node's hash at `index`, and then lets the node check its invariants.
 async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeResult {
     let mut result = NodeResult {
         id: report.id,
@@ -103,8 +93,7 @@ async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeRes
         state_hash: None,
         error: report.error.clone(),
         broken: None,
-        // Nodes also scrub by themselves. The result of such an earlier scrub is shown only if it has left damage
-        // unrepaired. If this check requests a scrub, `scrub_all` replaces the result.
+        // Nodes also scrub by themselves. Such a scrub is shown only if it has left damage unrepaired.
         scrub: report.scrub.clone().filter(|scrub| scrub.damaged > scrub.mended),
         data_missing: report.data_missing.clone(),
         is_down: !report.responds(),
@@ -125,7 +114,7 @@ async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeRes
     result
 }
 
-/// Have all responding nodes read and verify what they store, and wait until they have finished, without a time limit.
+/// Waits until all scrubs have finished, without a time limit.
 async fn scrub_all(remote: &Remote, nodes: &mut [NodeResult], repair: bool) {
     let mut progress = Progress::new();
     let mut unfinished = Vec::new();
@@ -136,7 +125,6 @@ async fn scrub_all(remote: &Remote, nodes: &mut [NodeResult], repair: bool) {
         }
     }
 
-    // Poll the nodes in rounds, until each scrub has finished or failed.
     while !unfinished.is_empty() {
         let mut still_reading = Vec::new();
         let mut bytes = 0;
@@ -159,11 +147,11 @@ async fn scrub_all(remote: &Remote, nodes: &mut [NodeResult], repair: bool) {
     }
 }
 
-/// Asks the nodes again which files they lack. If the missing file was the Raft snapshot, a repair has rebuilt it.
+/// If the missing file was the Raft snapshot, a repair has rebuilt it.
 async fn refresh_missing_files(remote: &Remote, roster: &Roster, nodes: &mut [NodeResult]) {
     let reports = remote.reports(roster).await;
     for node in nodes {
-        // A report without the node's metrics cannot tell whether a file is missing, so the earlier result then stays.
+        // A report without the node's metrics cannot tell whether a file is missing.
         let answered = reports.iter().find(|report| report.id == node.id && report.responds() && !report.lacks_metrics);
         if let Some(report) = answered {
             node.data_missing.clone_from(&report.data_missing);
@@ -171,25 +159,22 @@ async fn refresh_missing_files(remote: &Remote, roster: &Roster, nodes: &mut [No
     }
 }
 
-/// Identifies a scrub that this process has requested from a node.
 struct ScrubRequest {
-    /// The node's *run*: a random number that changes with each start of the node. A restart loses the scrub.
+    /// The node's run. A restart loses the scrub.
     run: u64,
-    /// The number that the node has given the request. A node begins to count again in each run.
+    /// A node begins to count again in each run.
     number: u64,
 }
 
 async fn request_scrub(remote: &Remote, address: SocketAddr, repair: bool) -> Result<ScrubRequest, String> {
-    // Read the run before requesting the scrub. In the other order, a restart between the two would go unnoticed, and
-    // this process would wait for a scrub that the new run was never asked for.
+    // Read the run first. Otherwise a restart between the two requests would go unnoticed, and this process would wait
+    // for a scrub that the new run was never asked for.
     let run = remote.status_of(address, Instant::now() + STATUS_TIMEOUT).await?.run;
     let number = remote.scrub(address, repair).await?;
     Ok(ScrubRequest { run, number })
 }
 
 impl ScrubRequest {
-    /// The progress of this scrub. `latest` is the run and the state of the scrub as the node has just reported them,
-    /// or why it has not responded. Fails if the node has restarted, or no longer responds.
     fn progress(&self, latest: Result<(u64, ScrubStatus), String>) -> Result<ScrubStatus, String> {
         match latest {
             Ok((run, scrub)) if run == self.run => Ok(scrub),
@@ -199,12 +184,10 @@ impl ScrubRequest {
     }
 
     fn is_done(&self, scrub: &ScrubStatus) -> bool {
-        // `demand_done` is the number of the last request that the node has completed.
         scrub.demand_done >= self.number
     }
 }
 
-/// The hash of the node's state at `index`. Polls the node until it has applied that index, or until the deadline.
 async fn hash_at(remote: &Remote, report: &NodeReport, index: u64) -> Result<String, String> {
     if report.applied == Some(index) {
         return report.state_hash.clone().ok_or_else(|| "it reported no hash".into());
@@ -216,9 +199,8 @@ async fn hash_at(remote: &Remote, report: &NodeReport, index: u64) -> Result<Str
         match hash {
             Ok(Some(hash)) => return Ok(hash),
             // This arm also takes a request that has failed at the deadline. The client words any timeout as a lack of
-            // a majority, which would be wrong here: only this one node was asked.
+            // a majority, but only this one node was asked.
             _ if is_late => return Err(format!("it has not reported index {index} in time")),
-            // The node has not applied the index yet.
             Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(why) => return Err(why),
         }
@@ -232,7 +214,6 @@ fn all_agree(nodes: &[NodeResult]) -> bool {
     are_hashes_equal && nodes.iter().all(|node| is_valid(node) && has_all_data(node))
 }
 
-/// The number of damaged records that the node has found and not repaired.
 fn unrepaired(node: &NodeResult) -> u64 {
     node.scrub.as_ref().map_or(0, |scrub| scrub.damaged - scrub.mended)
 }
@@ -248,7 +229,6 @@ pub fn summary(comparison: &CheckReport) -> String {
     lines.join("\n")
 }
 
-/// The output for one node: its verdict, and the results of its scrub.
 fn lines_of(node: &NodeResult) -> Vec<String> {
     let mut lines = vec![verdict_line(node)];
     if let Some(scrub) = &node.scrub {
@@ -279,20 +259,18 @@ fn verdict_line(node: &NodeResult) -> String {
     format!("node {}  {}  {hash}  {}", node.id, node.host, problem.map_or(verdict, String::as_str))
 }
 
-/// Fails unless all replicas agree.
 pub fn conclusion(comparison: &CheckReport, tried_repair: bool) -> ExitResult {
     let exit = if comparison.nodes.iter().any(|node| unrepaired(node) > 0) { Exit::Damaged } else { Exit::Failed };
     if comparison.agree { Ok(()) } else { Err(ExitError::new(exit, problems(comparison, tried_repair))) }
 }
 
-/// The advice for damaged data. It tells the user to restore or delete files only when no node is left that could have
-/// an intact copy. Witnesses do not count, because they do not keep the contents of files.
+/// Advises to restore or delete files only when no node is left that could have an intact copy. Witnesses do not keep
+/// the contents of files.
 fn cure_of_damage(nodes: &[NodeResult], tried_repair: bool) -> &'static str {
     let data_nodes = || nodes.iter().filter(|node| !node.is_witness);
     if !tried_repair {
         "Run `keelfs check --repair`"
     } else if data_nodes().any(|node| node.scrub.is_some() && unrepaired(node) == 0) {
-        // Some data node has read all its data, and has no damage left.
         "Another node is intact, so repeat this command. If the damage stays, free space on the damaged node's disk, or \
          replace the damaged node (docs/membership.md)"
     } else if data_nodes().any(|node| node.is_down) {
@@ -307,8 +285,7 @@ fn cure_of_damage(nodes: &[NodeResult], tried_repair: bool) -> &'static str {
     }
 }
 
-/// The advice for a node with a broken invariant. A new node in its place would copy the state of the remaining nodes,
-/// so a replacement helps only if one of them is intact.
+/// A new node copies the state of the remaining nodes, so a replacement helps only if one of them is intact.
 fn cure_of_broken_state(nodes: &[NodeResult]) -> &'static str {
     if nodes.iter().any(|node| node.error.is_none() && node.broken.is_none()) {
         "A backup may copy its fault. So if a majority is left, stop it first. Then make a backup, replace it with \
@@ -318,7 +295,6 @@ fn cure_of_broken_state(nodes: &[NodeResult]) -> &'static str {
     }
 }
 
-/// The error message: each kind of problem, with its nodes and what to do.
 fn problems(comparison: &CheckReport, tried_repair: bool) -> String {
     let list = |ids: Vec<NodeId>| ids.iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
     let nodes_with = |has_problem: fn(&NodeResult) -> bool| -> Vec<NodeId> {
@@ -345,7 +321,6 @@ fn problems(comparison: &CheckReport, tried_repair: bool) -> String {
         parts.push(format!("with missing files: node {}. Stop no node, and see `keelfs status`", list(incomplete)));
     }
     match diverging(&comparison.nodes) {
-        // No hash differs.
         Some(diverging) if diverging.is_empty() => {}
         Some(diverging) => {
             let advice = "Stop it, and replace it with `keelfs setup --rejoin`, which keeps its data for an analysis";
@@ -384,8 +359,7 @@ fn diverging(nodes: &[NodeResult]) -> Option<Vec<NodeId>> {
     }
     let highest_count = counts.values().max().copied().unwrap_or(0);
     let nodes_without_hash = nodes.iter().filter(|node| node.state_hash.is_none()).count();
-    // For each hash, suppose that all nodes without a hash turn out to have this one. Would it then win or tie? The
-    // most frequent hash always would. If a second hash would too, the result is uncertain.
+    // A hash is a possible winner if it would win or tie when all nodes without a hash turn out to have it.
     let possible_winners = counts.values().filter(|count| **count + nodes_without_hash >= highest_count).count();
     if possible_winners > 1 {
         return None;

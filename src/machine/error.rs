@@ -5,7 +5,6 @@ use std::fmt;
 
 pub use keelfs_node::exit::{Exit, ExitError};
 
-/// The result of a subcommand, or of one of its steps.
 pub type ExitResult<T = ()> = Result<T, ExitError>;
 
 /// Adds to an error what failed, and on what: `cannot open FILE`.

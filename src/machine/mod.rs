@@ -1,9 +1,6 @@
 //! What keelfs does on this machine: it supervises processes and mounts, works with systemd and container engines, and
 //! keeps the machine's settings and certificates.
 //!
-//! The layers below know only the cluster. But a command such as `keelfs setup` must also write files in `/etc`, start
-//! a service, and wait for a mount. All such work on the local machine is here.
-//!
 //! The command line parses arguments, calls this module, and prints the result. So this module knows neither the parser
 //! nor `--json`. It shows only warnings and progress, through `console`. Each layer uses only itself and the layers
 //! above it.

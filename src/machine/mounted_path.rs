@@ -1,9 +1,7 @@
 //! Maps a path of this machine to its mount of keelfs, its cluster, and its path in the tree.
 //!
-//! Users give subcommands local paths, but the cluster knows only paths in the tree. For example, if the directory
-//! `/team` of the tree is mounted at `/srv/shared`, then `/srv/shared/app/log` is `/team/app/log` in the tree. The
-//! kernel's table of mounts says which mount contains a path. The mount's *origin* ([`Origin`]), an extended attribute,
-//! says which directory of which cluster the mount shows.
+//! The kernel's table of mounts says which mount contains a path. The mount's [`Origin`], an extended attribute, says
+//! which directory of which cluster the mount shows.
 //!
 //! The kernel walks the path, so links, `..` and bind mounts mean what they mean to a shell. A mount may never answer,
 //! so each walk has a time limit.
@@ -25,16 +23,13 @@ use std::time::Duration;
 
 /// The time limit for a lookup that only serves a hint or a warning.
 pub const HINT_TIME: Duration = Duration::from_secs(10);
-/// The time limit for reading an origin. A mount answers without asking the cluster, unless its process is stopped or
-/// has not connected yet.
+/// A mount gives its origin without asking the cluster, unless its process is stopped or has not connected yet.
 const ORIGIN_TIME: Duration = Duration::from_secs(2);
 /// How many mounts [`local_path`] tries at most. Each try reads the table of mounts.
 const CANDIDATES_MAX: usize = 4;
 
-/// A mount of keelfs on this machine.
 #[derive(Clone)]
 pub struct Mount {
-    /// The mount's entry in the kernel's table.
     pub entry: MountInfo,
     /// `None`: the mount does not answer.
     pub origin: Option<Origin>,
@@ -42,28 +37,26 @@ pub struct Mount {
 
 /// A local path in a mount of keelfs, split into a directory that exists and the names below that directory.
 ///
-/// For example, `/srv/shared/app/log` has the directory `app` and the rest `log`, whether or not `log` exists. If `app`
-/// is missing too, the directory is the mount point, and the rest is `app/log`. Only an [alias](MountedPath::is_indirect)
-/// is not split: it has no rest, and its `directory` is the file to which the whole path leads.
+/// For example, `/srv/shared/app/log` has the directory `app` and the rest `log`, whether or not `log` exists. Only an
+/// [indirect](MountedPath::is_indirect) path is not split.
 pub struct MountedPath {
     pub mount: Mount,
     /// Relative to the mount point. Empty for the mount point itself.
     directory: PathBuf,
-    /// The inode of `directory`. If another machine has moved the directory, the kernel may still give its old path
-    /// (V14 in SEMANTICS.md). A caller can detect that by looking up the path in the cluster, and comparing the inodes.
+    /// If another machine has moved the directory, the kernel may still give its old path (V14 in SEMANTICS.md). A
+    /// caller can detect that by looking up the path in the cluster, and comparing the inodes.
     pub directory_ino: u64,
-    /// The names below `directory`.
     rest: PathBuf,
 }
 
 impl Mount {
-    /// The mount that contains the working directory. This needs no majority, and works in a dead mount, because it
-    /// goes through `/proc`: opening `.` would ask the mount for the permissions.
+    /// This needs no majority, and works in a dead mount, because it goes through `/proc`: opening `.` would ask the
+    /// mount for the permissions.
     pub fn of_working_directory() -> Option<Mount> {
         Mount::of(&handle(Path::new("/proc/self/cwd"), OFlags::empty()).ok()?)
     }
 
-    /// The mount that contains an open file. `None`: the file is in no mount of keelfs.
+    /// `None`: the file is in no mount of keelfs.
     pub fn of(file: &File) -> Option<Mount> {
         let id = mount_id(file)?;
         let entry = our_mounts().find(|entry| u64::from(entry.id) == id)?;
@@ -78,7 +71,6 @@ impl Mount {
         TreePath::new(&[&origin.directory[..], bytes(&self.entry.root)].concat()).ok()
     }
 
-    /// Where this mount would show a path of the tree. `None`: the path is not below [`Mount::top`].
     fn local_path_of(&self, path: &TreePath) -> Option<PathBuf> {
         let below_top = path.as_ref().strip_prefix(self.top()?).ok()?;
         Some(self.entry.path.join(below_top))
@@ -86,26 +78,24 @@ impl Mount {
 }
 
 impl MountedPath {
-    /// Finds the mount of a local path. The path need not exist, and a link at its end is not followed. `None`: the
-    /// path is in no mount of keelfs.
+    /// The path need not exist, and a link at its end is not followed. `None`: the path is in no mount of keelfs.
     pub fn find(local: &Path, limit: Duration) -> io::Result<Option<MountedPath>> {
         let local = local.to_owned();
         let found = within(limit, move || walk(&local));
         found.unwrap_or_else(|| Err(io::Error::new(ErrorKind::TimedOut, "its mount does not answer")))
     }
 
-    /// Like [`MountedPath::find`], for a hint or a warning: any failure gives `None`.
     pub fn if_known(local: &Path) -> Option<MountedPath> {
         MountedPath::find(local, HINT_TIME).ok()?
     }
 
-    /// The directory above [`MountedPath::rest`], from the root of the whole tree.
+    /// From the root of the whole tree.
     pub fn directory(&self) -> Option<TreePath> {
         Some(self.mount.top()?.join(bytes(&self.directory)))
     }
 
-    /// Whether the path does not end in the name that its file has in the tree: it ends in a mount point, in `.` or
-    /// `..`, or in a symbolic link with a slash after it. `directory` is then the file itself.
+    /// A path is *indirect* if it does not end in the name that its file has in the tree: it ends in a mount point, in
+    /// `.` or `..`, or in a symbolic link with a slash after it. `directory` is then the file itself.
     pub fn is_indirect(&self) -> bool {
         self.rest.as_os_str().is_empty()
     }
@@ -116,18 +106,16 @@ impl MountedPath {
     }
 }
 
-/// Does the work of [`MountedPath::find`], without a time limit.
 fn walk(local: &Path) -> io::Result<Option<MountedPath>> {
     // With `./` in front, a relative path has the working directory among its ancestors.
     let local = Path::new(".").join(local);
     let itself = handle(&local, OFlags::NOFOLLOW).ok();
     let (mut directory, mut rest) = last_directory(&local)?;
 
-    // The kernel follows a link that has a slash after it. So `link/` is no link to the kernel, although `link` is one.
+    // The kernel follows a link that has a slash after it.
     let without_slash = local.components().as_path();
     let has_slash_after_link = !local.is_symlink() && without_slash.is_symlink();
-    // The path is an alias if it ends in `link/`, or in a mount point, which is in another mount than its directory. In
-    // both cases the last name is not the file's name in the tree, so the split is undone.
+    // The path is indirect if it ends in `link/`, or in a mount point, which is in another mount than its directory.
     if let Some(itself) = itself
         && (has_slash_after_link || mount_id(&itself) != mount_id(&directory))
     {
@@ -138,8 +126,7 @@ fn walk(local: &Path) -> io::Result<Option<MountedPath>> {
     let Some(mount) = Mount::of(&directory) else { return Ok(None) };
     let directory_ino = directory.metadata()?.ino();
     let absolute = link_to(&directory).read_link()?;
-    // A single file can be a mount point. If that file has lost its name, the kernel appends " (deleted)" to its path,
-    // and so the path no longer begins with the mount point.
+    // A single file can be a mount point. If that file has lost its name, the kernel appends " (deleted)" to its path.
     let nameless = |_| io::Error::other("it is a bind mount of a file that was removed or replaced; mount it again");
     let relative = absolute.strip_prefix(&mount.entry.path).map_err(nameless)?.into();
     Ok(Some(MountedPath { mount, directory: relative, directory_ino, rest }))
@@ -151,7 +138,7 @@ fn last_directory(local: &Path) -> io::Result<(File, PathBuf)> {
     let skipped = usize::from(local.file_name().is_some());
     for above in local.ancestors().skip(skipped) {
         match handle(above, OFlags::DIRECTORY) {
-            // This directory is missing, so try its parent. That is not possible if the missing path ends in `..`.
+            // Try the parent, which is not possible if the missing path ends in `..`.
             Err(why) if why.kind() == ErrorKind::NotFound && above.file_name().is_some() => {}
             opened => {
                 let directory = opened?;
@@ -170,19 +157,19 @@ pub fn local_target(local: &Path) -> Option<Statx> {
     within(HINT_TIME, move || statx(CWD, local, AtFlags::empty(), wanted).ok())?
 }
 
-/// The reverse of [`MountedPath`]: the local path at which a mount of this machine shows a path of the tree. `None`: no
-/// mount shows the path, or it is not certain that all mounts of this machine belong to one cluster.
+/// The local path at which a mount of this machine shows a path of the tree. `None`: no mount shows the path, or it is
+/// not certain that all mounts belong to one cluster.
 pub fn local_path(path: &TreePath) -> Option<PathBuf> {
     let mounts = mounts_with_origins()?;
     let cluster = |mount: &Mount| mount.origin.as_ref().map(|origin| origin.cluster);
-    // A path of the tree does not name its cluster, so with mounts of several clusters it would be ambiguous.
+    // A path of the tree does not name its cluster.
     if mounts.iter().any(|mount| cluster(mount) != cluster(&mounts[0])) {
         return None;
     }
 
     let mut candidates = mounts.iter().filter_map(|mount| mount.local_path_of(path)).take(CANDIDATES_MAX);
-    // A candidate may lead elsewhere, as when another mount covers it. So it must map back to the same path of the
-    // tree. The file need not exist, because the user may want to create it, but its directory must.
+    // A candidate may lead elsewhere, as when another mount covers it. The file need not exist, because the user may
+    // want to create it, but its directory must.
     let leads_back = |found: MountedPath| {
         let has_directory = found.rest.iter().count() <= 1;
         has_directory && found.whole().as_ref() == Some(path)
@@ -190,7 +177,7 @@ pub fn local_path(path: &TreePath) -> Option<PathBuf> {
     candidates.find(|local| MountedPath::if_known(local).is_some_and(leads_back))
 }
 
-/// All mounts of keelfs. `None`: the origin of one of them is unknown.
+/// `None`: the origin of a mount is unknown.
 fn mounts_with_origins() -> Option<Vec<Mount>> {
     // Bind mounts share the origin of their device.
     let mut origins = BTreeMap::new();
@@ -202,8 +189,8 @@ fn mounts_with_origins() -> Option<Vec<Mount>> {
     Some(mounts)
 }
 
-/// Whether keelfs itself serves this file. A file system on top of keelfs, such as mergerfs, does not count: it passes
-/// the extended attributes of keelfs on, but caches contents and drops syncs.
+/// A file system on top of keelfs, such as mergerfs, does not count: it passes the extended attributes of keelfs on,
+/// but caches contents and drops syncs.
 pub(crate) fn is_on_keelfs(file: &File) -> io::Result<bool> {
     let stat = statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
     let device = (stat.stx_dev_major, stat.stx_dev_minor);
@@ -216,17 +203,15 @@ pub(crate) fn is_on_keelfs(file: &File) -> io::Result<bool> {
     Ok(origin.is_some_and(|origin| origin.device == Some(device)))
 }
 
-/// The kernel's entries for all mounts in the namespace of this thread, of any file system.
 fn mounts() -> impl Iterator<Item = MountInfo> {
     MountInfo::all_of(Path::new("/proc/thread-self")).into_iter()
 }
 
-/// The kernel's entries for the mounts of keelfs.
 pub fn our_mounts() -> impl Iterator<Item = MountInfo> {
     mounts().filter(MountInfo::is_ours)
 }
 
-/// The origin of the mount that contains this path. `None`: the mount has none, or has not answered in time.
+/// `None`: the mount has no origin, or has not answered in time.
 pub fn origin_at(path: PathBuf) -> Option<Origin> {
     within(ORIGIN_TIME, move || read_origin(|value| getxattr(path, Origin::ATTRIBUTE, value)))?
 }
@@ -237,17 +222,16 @@ fn read_origin(read: impl FnOnce(&mut [u8]) -> rustix::io::Result<usize>) -> Opt
     serde_json::from_slice(&value[..length]).ok()
 }
 
-/// Opens a path with `O_PATH`, which only identifies the file.
 fn handle(path: &Path, flags: OFlags) -> io::Result<File> {
     Ok(rustix::fs::open(path, flags | OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
-/// The kernel's id of the mount that contains the file. This sends no request to the mount.
+/// Sends no request to the mount.
 pub(crate) fn mount_id(file: &File) -> Option<u64> {
     Some(statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::MNT_ID).ok()?.stx_mnt_id)
 }
 
-/// The link in `/proc` that leads to an open file, even if the file has no name.
+/// The link leads to the file even if the file has no name.
 pub(crate) fn link_to(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }

@@ -1,8 +1,7 @@
 //! Where a backup is written: to standard output, into a pipe or a tape, or to a file that appears when it is complete.
 //!
-//! For example, `--to all.tar` writes `all.tar.part`, and renames it when the archive is complete. A failed backup
-//! deletes `all.tar.part`, and leaves an earlier `all.tar` as it was. A lock on `all.tar.part` keeps a second backup
-//! from writing to the same name.
+//! For example, `--to all.tar` writes `all.tar.part`, and renames it at the end. A failed backup leaves an earlier
+//! `all.tar` as it was. A lock on `all.tar.part` keeps a second backup from writing to the same name.
 
 use crate::console::make_private;
 use crate::error::{Context, ExitError, ExitResult};
@@ -12,10 +11,9 @@ use std::io::{ErrorKind, IsTerminal, Write, stdout};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// The mode of an archive. Only its owner may read it, because it contains the files of all users.
+/// Only its owner may read an archive, because it contains the files of all users.
 const PRIVATE: u32 = 0o600;
 
-/// The open destination of an archive.
 pub enum ArchiveTarget {
     StandardOutput,
     /// A pipe, or a device such as a tape.
@@ -29,12 +27,10 @@ pub struct UnfinishedFile {
     temporary: PathBuf,
     /// The name that the complete file gets.
     path: PathBuf,
-    /// The file was renamed to `path`, so there is nothing to delete.
     is_kept: bool,
 }
 
 impl ArchiveTarget {
-    /// Opens the destination. No path, or `-`, means standard output. A terminal is refused.
     pub fn open(path: Option<&Path>) -> ExitResult<ArchiveTarget> {
         let destination = match path {
             Some(path) if path != "-" => ArchiveTarget::at(path)?,
@@ -54,7 +50,6 @@ impl ArchiveTarget {
         Ok(destination)
     }
 
-    /// Opens the destination at a path, according to the kind of file that is there.
     fn at(path: &Path) -> ExitResult<ArchiveTarget> {
         let what = || format!("cannot write the archive to {}", path.display());
         let refused = |why: &str| Err(ExitError::failed(format!("{}: {why}", what())));
@@ -104,8 +99,7 @@ impl ArchiveTarget {
         fs::rename(&unfinished.temporary, &unfinished.path).context(what)?;
         unfinished.is_kept = true;
 
-        // Sync the directory, to make the new name durable. That is skipped if the directory cannot be opened: a user
-        // may have the right to write to a directory, but not to read it.
+        // A user may have the right to write to the directory, but not to read it. Then the sync is skipped.
         let directory = std::path::absolute(&unfinished.path).ok().and_then(|path| File::open(path.parent()?).ok());
         if let Some(directory) = directory {
             directory.sync_all().context(what)?;
@@ -124,7 +118,6 @@ fn is_standard_output(file: &Metadata) -> bool {
 }
 
 impl UnfinishedFile {
-    /// Creates and locks the file `PATH.part`.
     fn create(path: PathBuf) -> ExitResult<ArchiveTarget> {
         let mut name = path.as_os_str().to_owned();
         name.push(".part");
@@ -135,10 +128,8 @@ impl UnfinishedFile {
             locked.map_err(|_| ExitError::failed(format!("{}: another backup writes it", what())))
         };
 
-        // A file of this name may exist. If it is locked, a running backup writes it. Otherwise an interrupted backup
-        // has left it. Such a file is replaced instead of reused: another user may have it open, and could then read
-        // the new archive despite the mode `PRIVATE`.
-        // The flags keep the open from following a symbolic link of this name, and from waiting for a named pipe.
+        // An interrupted backup may have left a file of this name. It is replaced instead of reused: another user may
+        // have it open, and could then read the new archive despite the mode `PRIVATE`.
         let leftover = File::options().write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&temporary);
         if let Ok(old) = leftover {
             lock(&old)?;
@@ -149,8 +140,8 @@ impl UnfinishedFile {
         Ok(ArchiveTarget::File(UnfinishedFile { file, temporary, path, is_kept: false }))
     }
 
-    /// Closes the written file, opens it for reading, and locks it again. The directory may be on a mount of an object
-    /// store, which stores a file only when it is closed, and cannot read the file before.
+    /// The directory may be on a mount of an object store, which stores a file only when it is closed, and cannot read
+    /// the file before.
     fn reopen_for_reading(&mut self) -> ExitResult {
         let what = || format!("cannot create {}", self.path.display());
         self.file.sync_all().context(what)?;

@@ -1,11 +1,7 @@
-//! Checks, before an incremental backup is written, that it can be restored later.
+//! Checks, before an incremental backup is written, that it can be restored later: it is useful only together with the
+//! backup that it continues.
 //!
-//! An incremental backup is useful only together with the backup that it continues. For example, `--since full.tar` is
-//! refused if `full.tar` is a backup of another directory, or if the new archive would replace `full.tar`.
-//!
-//! Each backup begins with a [`Start`], which names its cluster and its directory. The field `entry` is the log entry
-//! as of which the backup shows the files. An incremental backup also has `since`, and contains the changes after that
-//! log entry. Below, `new` describes the backup that is being made.
+//! Below, `new` describes the backup that is being made.
 
 use crate::error::{ExitError, ExitResult};
 use keelfs_archive::Start;
@@ -38,13 +34,12 @@ impl fmt::Display for Since {
     }
 }
 
-/// Checks the argument of `--since`, and returns the log entry after which the new backup saves the changes.
+/// Returns the log entry after which the new backup saves the changes.
 pub fn entry(since: &Since, new: &Start) -> ExitResult<u64> {
     let path = &new.path;
     let refused = |why: String| Err(ExitError::usage(format!("cannot back up {path} since {since}: {why}")));
     let entry = match since {
         Since::Entry(entry) => *entry,
-        // `old` describes the backup to continue.
         Since::Archive(file) => match start_of(file) {
             // `backup --data` has read a stopped node's disk, whose last entries the cluster may never have committed.
             Ok(old) if old.of_disk => {
@@ -88,10 +83,9 @@ pub fn check_replaced(file: &Path, since: &Since, new: &Start) -> ExitResult {
     let replaces_full_backup = replaced.since.is_none();
     let is_needed = match since {
         // A number does not say which archive is continued. A script that passes a number may reuse file names on
-        // purpose, after it has copied the archives elsewhere. So the script may replace any incremental backup, and a
-        // full backup from before `entry`. Only a full backup as of `entry` or later is protected.
+        // purpose, after it has copied the archives elsewhere. So only a full backup as of `entry` or later is
+        // protected.
         Since::Entry(entry) => replaces_full_backup && *entry <= replaced.entry,
-        // Protect any full backup of this directory, and the incremental backup that the new one continues directly.
         Since::Archive(_) => replaces_full_backup || new.since == Some(replaced.entry),
     };
     if is_needed {

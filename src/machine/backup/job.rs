@@ -1,8 +1,4 @@
 //! Writes one archive, whether the files come from a running cluster or from the disk of a stopped node.
-//!
-//! An archive begins with a [`Start`], which says what was saved, and as of which log entry. The caller gets that
-//! description from [`BackupJob::start`], sets its field `since` for an incremental backup, and passes it to
-//! [`BackupJob::write`].
 
 use super::destination::ArchiveTarget;
 use super::increment::Since;
@@ -20,35 +16,29 @@ use uuid::Uuid;
 
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// What to save, and where.
 #[derive(Clone, Copy)]
 pub struct BackupJob<'a> {
-    /// The directory to save.
     pub path: &'a TreePath,
-    /// The snapshot to read the directory from. `None`: the live tree.
+    /// `None`: the live tree.
     pub snapshot: Option<&'a str>,
-    /// The backup that an incremental backup continues. `None`: this is a full backup.
+    /// `None`: this is a full backup.
     pub since: Option<&'a Since>,
     pub destination: &'a ArchiveTarget,
     pub compression: Compression,
 }
 
-/// What the backup contains.
 pub struct Saved {
     pub start: Start,
-    /// The number of names in the archive, which tar calls its members.
     pub members: u64,
     pub bytes: u64,
-    /// What could not be saved: sockets, and damaged files.
     pub omitted: Omitted,
 }
 
 impl BackupJob<'_> {
-    /// The description with which the archive of a full backup starts. `entry` is the log index as of which `source`
-    /// shows the files. `whole_path` is the directory's path from the root of the whole tree, which differs from
-    /// `self.path` if the certificate is scoped.
+    /// For an incremental backup, the caller then sets `since`. `entry` is the log index as of which `source` shows the
+    /// files. `whole_path` differs from `self.path` if the certificate is scoped.
     pub async fn start(&self, source: &Source, cluster: Uuid, whole_path: String, entry: u64) -> ExitResult<Start> {
-        // The schedules of snapshots belong to the whole tree, so only a backup of the whole tree contains them.
+        // The schedules of snapshots belong to the whole tree.
         let schedules = if whole_path == "/" { source.schedules().await } else { Ok(Vec::new()) };
         let schedules = schedules.map_err(|failure| ExitError::call("back up", self.path, &failure))?;
         let of_snapshot = self.snapshot.is_some();
@@ -56,8 +46,7 @@ impl BackupJob<'_> {
         Ok(Start { format: FORMAT, cluster, path: whole_path, entry, since: None, of_snapshot, of_disk, schedules })
     }
 
-    /// Writes the whole archive to the destination. The caller must then give the archive its final name, with
-    /// [`ArchiveTarget::keep`].
+    /// The caller must then give the archive its final name, with [`ArchiveTarget::keep`].
     pub async fn write(&self, source: &Source, start: Start) -> ExitResult<Saved> {
         let write_error = |error| self.write_error(error);
         let encoder = self.compression.encoder(self.destination.writer()).map_err(write_error)?;
@@ -71,7 +60,6 @@ impl BackupJob<'_> {
 
         let members = writer.members;
         let bytes = writer.bytes;
-        // End each layer in turn: the archive, the buffer, the compression, and the destination.
         let finished = writer.finish().and_then(|()| out.into_inner()?.finish()?.flush());
         finished.map_err(write_error)?;
         Ok(Saved { start, members, bytes, omitted })
@@ -82,14 +70,8 @@ impl BackupJob<'_> {
         ExitError::failed(format!("cannot write the archive{place}: {}", plain(&error)))
     }
 
-    /// The message for a backup that has failed.
-    ///
-    /// A backup of the live tree reads from a *view*: the state as of `start.entry`, which only one node keeps. Two
-    /// failures have a special meaning for such a backup:
-    ///
-    /// * `SessionEnded`: that node has dropped the view.
-    /// * `NoMajority`: that node does not respond. The client reports any timeout by this name, even if the cluster has
-    ///   a majority.
+    /// For a view, `SessionEnded` means that its node has dropped it. `NoMajority` means that this node does not
+    /// respond: the client reports any timeout by that name.
     fn save_error(&self, error: save::Error, start: &Start) -> ExitError {
         match error {
             save::Error::Archive(error) => self.write_error(error),

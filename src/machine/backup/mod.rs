@@ -1,8 +1,7 @@
 //! Writes one archive of a running cluster.
 //!
-//! The archive shows all files at one moment, as of one log entry. One node keeps the state of that entry, a [`View`],
-//! while clients continue to write. If that node fails, the backup fails: no other node has the state. A backup of a
-//! snapshot needs no view, because all nodes have the snapshot.
+//! The archive shows all files as of one log entry, from a [`View`] on one node. If that node fails, the backup fails:
+//! no other node has the state. A backup of a snapshot needs no view, because all nodes have the snapshot.
 
 mod destination;
 mod increment;
@@ -25,8 +24,7 @@ use uuid::Uuid;
 /// How often the view is renewed, so that the node keeps it even while the reader of the archive is slow.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
 
-/// Writes a backup of a running cluster. The caller must then give the archive its final name, with
-/// [`ArchiveTarget::keep`].
+/// The caller must then give the archive its final name, with [`ArchiveTarget::keep`].
 pub async fn of_cluster(remote: &Remote, job: BackupJob<'_>) -> ExitResult<Saved> {
     let cluster = remote.cluster().await?;
     let tree = remote.tree().await?;
@@ -46,16 +44,11 @@ pub async fn of_cluster(remote: &Remote, job: BackupJob<'_>) -> ExitResult<Saved
     saved
 }
 
-/// Writes the archive of `tree`, which shows the files as of the log index `entry`.
 async fn save(remote: &Remote, job: BackupJob<'_>, cluster: Uuid, tree: Client, entry: u64) -> ExitResult<Saved> {
     let source = Source::Cluster(tree);
-    // `start` is the description with which the archive begins. For an incremental backup, `start.since` is the log
-    // entry after which changes are saved.
     let mut start = job.start(&source, cluster, remote.whole_path(job.path), entry).await?;
     if let Some(since) = job.since {
         start.since = Some(increment::entry(since, &start)?);
-        // `--to` may name an existing archive by mistake, such as that of `--since`. Overwriting a backup that the new
-        // archive continues would make the new archive useless.
         if let Some(file) = job.destination.file() {
             increment::check_replaced(file, since, &start)?;
         }
@@ -63,7 +56,6 @@ async fn save(remote: &Remote, job: BackupJob<'_>, cluster: Uuid, tree: Client, 
     job.write(&source, start).await
 }
 
-/// Asks a node to keep its current state for this backup. A node that already keeps too many views answers `None`.
 /// `path` is only for the error messages.
 async fn open_view(tree: &Client, path: &TreePath) -> ExitResult<View> {
     match tree.proxy.view(tree.deadline()).await {
@@ -75,8 +67,7 @@ async fn open_view(tree: &Client, path: &TreePath) -> ExitResult<View> {
     }
 }
 
-/// Renews the view until this task is aborted, or a renewal fails. If the view is lost, the backup's next read reports
-/// that.
+/// If the view is lost, the backup's next read reports that.
 async fn renew(view: Arc<View>, timeout: Duration) {
     loop {
         tokio::time::sleep(RENEW_EVERY).await;
@@ -87,7 +78,7 @@ async fn renew(view: Arc<View>, timeout: Duration) {
     }
 }
 
-/// A callback for the members and bytes verified so far. It shows them on a terminal until it is dropped.
+/// Shows the members and bytes verified so far on a terminal, until it is dropped.
 pub fn verify_progress() -> impl FnMut(u64, u64) {
     let mut progress = Progress::new();
     move |members, bytes| progress.count("verifying", members, bytes)

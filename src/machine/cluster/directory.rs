@@ -1,5 +1,4 @@
-//! The directory of a cluster that `keelfs cluster` runs, and the file `cluster.toml` in it, which lists the nodes with
-//! their ports and mount points. Each subcommand of `keelfs cluster` begins by loading that file.
+//! The directory of a cluster that `keelfs cluster` runs.
 //!
 //! ```text
 //! DIR/cluster.toml   the description of the cluster
@@ -36,7 +35,6 @@ const FILE: &str = "cluster.toml";
 pub struct ClusterConfig {
     format: u32,
     pub cluster: uuid::Uuid,
-    /// The nodes have certificates, and accept only nodes and clients that have one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -45,17 +43,15 @@ pub struct ClusterConfig {
     pub nodes: Vec<NodeConfig>,
 }
 
-/// One node in `cluster.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
     pub id: NodeId,
     pub address: SocketAddr,
-    /// Where the node serves the cs733 protocol, if at all.
     pub cs733: Option<SocketAddr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics: Option<SocketAddr>,
-    /// The mount point. It is absolute once it is loaded. In the file, it may be relative to the cluster's directory.
+    /// Absolute once it is loaded. In the file, it may be relative to the cluster's directory.
     pub mount: Option<PathBuf>,
 }
 
@@ -73,7 +69,6 @@ impl ClusterConfig {
 }
 
 impl ClusterDir {
-    /// Whether there is a cluster in `dir`.
     pub fn exists(dir: &Path) -> bool {
         dir.join(FILE).exists()
     }
@@ -115,9 +110,8 @@ impl ClusterDir {
                 "cannot use {}: it has format {format}, this build reads {FORMAT}; use the build that wrote it",
                 file.display()
             ))),
-            // The nodes still have their data, from which `keelfs cluster start` can write the file again. But what
-            // only the file has, such as the mount option `ro`, would be lost. So the message first suggests a
-            // correction by hand.
+            // `keelfs cluster start` can write the file again from the nodes' data. But what only the file has, such as
+            // the mount option `ro`, would be lost. So the message first suggests a correction by hand.
             Err(Unusable::Damaged(why)) if !ClusterDir::nodes_in(dir).is_empty() => Err(ExitError::failed(format!(
                 "cannot use {}: {why}. Correct the file, and repeat this command. Or rename the file: `keelfs cluster \
                  start --dir {}` then writes it again, without the places and options of the mounts",
@@ -135,7 +129,6 @@ impl ClusterDir {
         rustix::fs::stat(self.config_file()).is_ok_and(|file| file.st_uid == rustix::process::geteuid().as_raw())
     }
 
-    /// Whether `dir` has the data directories of nodes, but `cluster.toml` is missing.
     pub fn is_lost(dir: &Path) -> bool {
         matches!(dir.join(FILE).try_exists(), Ok(false)) && !ClusterDir::nodes_in(dir).is_empty()
     }
@@ -151,14 +144,12 @@ impl ClusterDir {
         nodes
     }
 
-    /// Replace the file atomically.
     pub fn save(&self) -> ExitResult {
         let what = || format!("cannot write {}", self.dir.join(FILE).display());
         let text = toml::to_string(&self.config).context(what)?;
         keelfs_base::durable::replace(&self.dir.join(FILE), text.as_bytes(), 0o666).context(what)
     }
 
-    /// Lock this directory against other `keelfs cluster` processes until the returned value is dropped.
     pub fn lock(dir: &Path) -> ExitResult<File> {
         keelfs_base::durable::try_lock(dir).context(|| format!("cannot lock {}", dir.display()))?.ok_or_else(|| {
             ExitError::failed(format!(
@@ -168,19 +159,18 @@ impl ClusterDir {
         })
     }
 
-    /// The nodes that can run: all except those that were removed from the membership.
+    /// Leaves out the nodes that were removed from the membership.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeConfig> {
         self.config.nodes.iter().filter(|node| !DataDirectory::is_removed(&self.data(node.id)))
     }
 
-    /// A subcommand of `keelfs cluster` for this cluster, which the user can copy into a shell.
+    /// A subcommand of `keelfs cluster`, which the user can copy into a shell.
     pub fn command(&self, arguments: &str) -> String {
         // Name the program as it was called, because it may not be in PATH, as when `scripts/cluster` runs it.
         let program = std::env::args_os().next().unwrap_or_else(|| "keelfs".into());
         format!("{} cluster {arguments} --dir {}", shell_word(program.as_ref()), shell_word(&self.dir))
     }
 
-    /// The shell commands that stop the cluster and start it with these arguments, and so make all mounts again.
     pub fn remount_command(&self, arguments: &str) -> String {
         format!("{} && {} {arguments}", self.command("stop"), self.command("start"))
     }
@@ -205,17 +195,15 @@ impl ClusterDir {
         self.dir.join(format!("node-{node}.pid"))
     }
 
-    /// The directory with the CA and all certificates of this cluster. It exists only with --tls.
     pub fn all_keys(&self) -> PathBuf {
         self.dir.join("keys")
     }
 
-    /// The certificate directory of a node; `None` without --tls.
     pub(crate) fn node_keys(&self, node: NodeId) -> Option<PathBuf> {
         self.config.tls.then(|| self.all_keys().join(format!("node-{node}")))
     }
 
-    /// The certificate directory for mounts and subcommands; `None` without --tls.
+    /// The certificate directory for mounts and subcommands.
     pub(crate) fn client_directory(&self) -> Option<PathBuf> {
         self.config.tls.then(|| self.all_keys().join("client"))
     }
@@ -229,7 +217,6 @@ impl ClusterDir {
         Remote::to(nodes, self.config.cluster, self.client_keys()?, timeout)
     }
 
-    /// With --tls, create the CA, and the certificates of all nodes and of the clients.
     pub(crate) fn make_keys(&self) -> ExitResult {
         let Some(client) = self.client_directory() else { return Ok(()) };
         let authority = self.all_keys().join("authority");
@@ -241,7 +228,6 @@ impl ClusterDir {
         Ok(())
     }
 
-    /// The selected nodes, each once, in the order of `cluster.toml`. `leader` is the present leader, if there is one.
     /// A node that was removed from the membership is not part of `all`, but can still be selected by its id.
     pub fn chosen(&self, which: &[NodeSelection], leader: Option<NodeId>) -> ExitResult<Vec<&NodeConfig>> {
         let mut ids = Vec::new();
@@ -262,7 +248,7 @@ impl ClusterDir {
     }
 }
 
-/// Makes a mount point absolute, as the kernel's table of mounts will show it. `relative` starts at `dir`.
+/// The mount point as the kernel's table of mounts will show it.
 fn absolute_mount(dir: &Path, relative: &Path) -> PathBuf {
     // The directories on the way may not exist yet, so `.` and `..` are resolved without asking the kernel.
     let mut path = dir.to_owned();
@@ -273,7 +259,6 @@ fn absolute_mount(dir: &Path, relative: &Path) -> PathBuf {
             path.push(component);
         }
     }
-    // Resolve symbolic links too. That fails if the parent directory is missing, and then the path stays as it is.
     points::absolute(&path).unwrap_or(path)
 }
 
@@ -281,7 +266,6 @@ fn no_leader() -> ExitError {
     ExitError::failed("there is no leader now: see `keelfs cluster status`; a majority of the nodes must be running")
 }
 
-/// What the user can do in a directory without a usable file.
 fn advice(dir: &Path) -> String {
     let shown = shell_word(dir);
     if !ClusterDir::nodes_in(dir).is_empty() {
@@ -296,15 +280,14 @@ fn advice(dir: &Path) -> String {
     }
 }
 
-/// Why `cluster.toml` cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Unusable {
-    /// The file has this format instead of [`FORMAT`]. There is no earlier format, so a later build has written it.
+    /// There is no earlier format than [`FORMAT`], so a later build has written the file.
     Later(u32),
     Damaged(String),
 }
 
-/// The format of the file. It is parsed alone first, because a later format may have other fields.
+/// Parsed alone first, because a later format may have other fields.
 #[derive(Deserialize)]
 struct Format {
     format: u32,
@@ -335,7 +318,6 @@ fn parse(text: &[u8]) -> Result<ClusterConfig, Unusable> {
     Ok(config)
 }
 
-/// A selection of the nodes of a local cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeSelection {
     Node(NodeId),

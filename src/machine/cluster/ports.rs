@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Fails if the address is in use, and names the process if /proc shows it. If /proc shows none, this waits, because
-/// the process may be ending. `option` is the flag with which the user can choose other ports.
+/// `option` is the flag with which the user can choose other ports.
 pub fn check_free(address: SocketAddr, option: &str) -> ExitResult {
     let until = Instant::now() + RELEASE_TIMEOUT;
     loop {
@@ -31,7 +30,7 @@ pub fn check_free(address: SocketAddr, option: &str) -> ExitResult {
     }
 }
 
-/// The process that listens on the port, as `NAME (pid PID)`. Only root can see the processes of other users.
+/// Only root can see the processes of other users.
 fn listening_process(port: u16) -> Option<String> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| fs::read_to_string(table).unwrap_or_default());
     let inode = tables.iter().find_map(|table| listening_inode(table, port))?;
@@ -41,13 +40,12 @@ fn listening_process(port: u16) -> Option<String> {
     Some(format!("{} (pid {pid})", String::from_utf8_lossy(&name).trim()))
 }
 
-/// Whether the process has a descriptor for this socket.
 fn holds(pid: u32, socket: &str) -> bool {
     let Ok(handles) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
     handles.flatten().any(|handle| fs::read_link(handle.path()).is_ok_and(|target| target.as_os_str() == socket))
 }
 
-/// The inode of the socket that listens on `port`, from a table in the format of proc_pid_net(5).
+/// `table` has the format of proc_pid_net(5).
 fn listening_inode(table: &str, port: u16) -> Option<u64> {
     const LISTENING: &str = "0A";
     table.lines().skip(1).find_map(|line| {

@@ -1,8 +1,7 @@
 //! Finds the running processes and mounts of a cluster that `keelfs cluster` has started.
 //!
-//! Each node reports on itself over the network. But a node can report the state of a mount only if it has started that
-//! mount itself, and here `keelfs cluster` starts the mounts. So this module looks up the processes and the mounts on
-//! this machine, and adds them to the nodes' reports.
+//! A node can report the state of a mount only if it has started that mount itself, and here `keelfs cluster` starts
+//! the mounts. So this module adds them to the nodes' reports.
 
 use super::directory::{ClusterDir, NodeConfig};
 use crate::error::ExitResult;
@@ -20,14 +19,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// The time limit of the connection for a [`report`].
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a node may take to report the members.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
-/// The [`NodeReport::mount_failure`] of a *dead* mount, which the kernel still lists although its process has ended.
+/// The [`NodeReport::mount_failure`] of a dead mount.
 pub const DEAD_MOUNT: &str = "its process has ended";
 
-/// The status of each node, with its process and its mount on this machine.
 pub fn report(cluster: &ClusterDir) -> ExitResult<Vec<NodeReport>> {
     let nodes: Vec<_> = cluster.nodes().collect();
     let remote = cluster.remote(REPORT_TIMEOUT)?;
@@ -53,14 +49,12 @@ async fn joined(remote: &Remote, reports: &[NodeReport]) -> Vec<NodeReport> {
 /// The directory of the cluster with this id, if `keelfs cluster` runs one of its nodes on this machine.
 pub fn running_cluster(id: Uuid) -> Option<ClusterDir> {
     Daemon::all(&Service::AnyNode).iter().find_map(|node| {
-        // The data directory of such a node is directly in the cluster's directory.
         let data = node.option("--data")?;
         let cluster = ClusterDir::load(Path::new(&data).parent()?).ok()?;
         (cluster.config.cluster == id).then_some(cluster)
     })
 }
 
-/// How to get back the nodes of this directory that do not respond. `None`: all respond.
 pub fn restart_advice(cluster: &ClusterDir, reports: &[NodeReport]) -> Option<String> {
     let is_down = |node: &&NodeConfig| reports.iter().any(|report| report.id == node.id && !report.responds());
     let down: Vec<_> = cluster.nodes().filter(is_down).map(|node| node.id.to_string()).collect();
@@ -68,17 +62,15 @@ pub fn restart_advice(cluster: &ClusterDir, reports: &[NodeReport]) -> Option<St
     (!down.is_empty()).then(|| format!("to restart the nodes that are down, run: {restart}"))
 }
 
-/// The process of this node, if it runs.
 pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Daemon> {
     Daemon::find(&Service::Node(cluster.data(node.id)))
 }
 
-/// The state of the cluster of `remote`, and whether a majority has confirmed a read. This works for any cluster, and
-/// adds two kinds of problems that only this machine can see. The first is a dead mount, if `keelfs cluster` runs the
-/// cluster here. The second is a node of this machine that still runs the program of an earlier package.
+/// The overview of any cluster, and whether a majority has confirmed a read. Adds the problems that only this machine
+/// can see.
 pub async fn overview_with_mounts(remote: &Remote) -> ExitResult<(Overview, bool)> {
     let (mut overview, has_majority) = remote.confirmed_overview().await?;
-    // The nodes of `keelfs cluster` listen on loopback, so for other clusters the search is skipped.
+    // The nodes of `keelfs cluster` listen on loopback.
     let is_local = overview.nodes.iter().any(|node| node.report.address.ip().is_loopback());
     if is_local && let Some(cluster) = remote.cluster().await.ok().and_then(running_cluster) {
         for (id, path) in dead_mounts(&cluster) {
@@ -94,7 +86,6 @@ pub async fn overview_with_mounts(remote: &Remote) -> ExitResult<(Overview, bool
     Ok((overview, has_majority))
 }
 
-/// The node of this machine's service, if it is in the overview, and its program has been replaced since its start.
 fn outdated_node(overview: &Overview) -> Option<NodeId> {
     let node = DataDirectory::read_identity(&mounts::data_of_node()).ok()?.node;
     // The overview may be of another cluster, with another node of this id. Then its process is not found here.
@@ -103,7 +94,7 @@ fn outdated_node(overview: &Overview) -> Option<NodeId> {
     (is_of_service && process.is_outdated()).then_some(node)
 }
 
-/// The mount points whose process was killed, each with its node. No node mounts them again.
+/// No node mounts these again.
 pub fn dead_mounts(cluster: &ClusterDir) -> Vec<(NodeId, PathBuf)> {
     let mounts = cluster.nodes().filter_map(|node| Some((node.id, node.mount.clone()?)));
     mounts.filter(|(_, path)| is_dead_mount(cluster, path)).collect()
@@ -113,25 +104,21 @@ fn is_dead_mount(cluster: &ClusterDir, path: &Path) -> bool {
     is_mounted_without_own_process(cluster, path) && probe::health(path) == Health::Dead
 }
 
-/// Whether there is a keelfs mount at this path, of any cluster, that no process of this cluster serves.
 fn is_mounted_without_own_process(cluster: &ClusterDir, path: &Path) -> bool {
     let is_keelfs_mount = points::found(path) == Found::Ours;
     is_keelfs_mount && mount_server(cluster, path).is_none()
 }
 
-/// What is wrong with one of the [`dead_mounts`].
 pub fn dead_mount_problem(cluster: &ClusterDir, node: NodeId, path: &Path) -> Problem {
     let what = format!("its mount at {} is down: {DEAD_MOUNT}", path.display());
     Problem::warning("mount-down", what, format!("to mount again, run `{}`", cluster.command("start"))).at(node)
 }
 
-/// The process of this cluster's mount at this path, if it runs.
 pub fn mount_server(cluster: &ClusterDir, path: &Path) -> Option<Daemon> {
     Daemon::find(&Service::Mount { path: path.to_owned(), cluster: cluster.config.cluster })
 }
 
-/// Whether there is a keelfs mount at this path that does not belong to this cluster. A dead mount has no process that
-/// would show its cluster, and counts as this cluster's own.
+/// A dead mount has no process that would show its cluster, and counts as this cluster's own.
 pub(crate) fn is_foreign_mount(cluster: &ClusterDir, path: &Path) -> bool {
     is_mounted_without_own_process(cluster, path) && probe::health(path) != Health::Dead
 }

@@ -12,14 +12,11 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long a node may take to end after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often to check whether a data directory is unlocked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long the process of a mount may take to end after unmounting.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// End the processes of these nodes. Returns how many were running. `show` gets a line for each killed process.
+/// Returns how many of these nodes were running.
 pub fn end_nodes(cluster: &ClusterDir, nodes: &[&NodeConfig], show: impl Fn(&str) -> ExitResult) -> ExitResult<usize> {
     let servers: Vec<_> = nodes.iter().filter_map(|node| server(cluster, node)).collect();
     let killed = children::end(&servers, STOP_TIMEOUT)?;
@@ -36,11 +33,10 @@ pub fn end_nodes(cluster: &ClusterDir, nodes: &[&NodeConfig], show: impl Fn(&str
     Ok(servers.len())
 }
 
-/// Locks a node's data directory, and waits up to `limit` for that. `None`: the directory is missing, or cannot be
-/// locked although no process uses it.
+/// `None`: the directory is missing, or cannot be locked although no process uses it.
 ///
-/// Fails if another process keeps the lock. That may be a node that does not end. It may also be a node that was never
-/// told to end: the search for processes goes by the name of the program, and can miss a renamed copy of keelfs.
+/// Fails if another process keeps the lock. That may be a node that was never told to end: the search for processes
+/// goes by the name of the program, and can miss a renamed copy of keelfs.
 fn lock_data(cluster: &ClusterDir, node: &NodeConfig, limit: Duration) -> ExitResult<Option<DirectoryLock>> {
     let data = cluster.data(node.id);
     let deadline = Instant::now() + limit;
@@ -59,22 +55,19 @@ fn lock_data(cluster: &ClusterDir, node: &NodeConfig, limit: Duration) -> ExitRe
                     data.display()
                 )));
             }
-            // The directory is not in use. Other errors do not matter here.
             Err(_) => return Ok(None),
         }
     }
 }
 
-/// Unmount all mounts, and end their processes. Call this before the nodes end, so that programs do not see a mount
-/// without a cluster.
+/// Call this before the nodes end, so that programs do not see a mount without a cluster.
 pub fn end_mounts(cluster: &ClusterDir) -> ExitResult {
     let paths: Vec<_> = cluster.config.nodes.iter().filter_map(|node| node.mount.as_deref()).collect();
     for path in &paths {
         unmount(cluster, path)?;
     }
 
-    // After the unmount, a mount's process closes its session and ends by itself. But it keeps running while programs
-    // have files open in the mount, so it is ended if it takes too long.
+    // After the unmount, a mount's process ends by itself, unless programs have files open in the mount.
     let deadline = Instant::now() + MOUNT_TIMEOUT;
     for path in paths {
         let Some(server) = mount_server(cluster, path) else { continue };
@@ -86,13 +79,10 @@ pub fn end_mounts(cluster: &ClusterDir) -> ExitResult {
     Ok(())
 }
 
-/// Unmount this cluster's mount at this path; if programs use it or its process is dead, detach it. Another cluster's
-/// mount is left alone.
 fn unmount(cluster: &ClusterDir, path: &Path) -> ExitResult {
     let is_keelfs_mount = points::found(path) == Found::Ours;
     if !is_keelfs_mount {
-        // After a failed mount, keelfs leaves the mount point inaccessible, so that programs do not write to the local
-        // disk. `reopen` undoes that. It does nothing if another file system is mounted at the path.
+        // After a failed mount, the mount point is still closed.
         points::reopen(path);
         return Ok(());
     }
@@ -150,8 +140,7 @@ pub fn remove_cluster(cluster: &ClusterDir) -> ExitResult {
         remove_if_there(&cluster.pid_file(node.id))?;
     }
 
-    // Only a cluster with TLS has created the directory of certificates. Otherwise a directory of that name is the
-    // user's own.
+    // Without TLS, a directory of that name is the user's own.
     if cluster.all_keys().exists() && cluster.config.tls {
         fs::remove_dir_all(cluster.all_keys()).context(|| format!("cannot delete {}", cluster.all_keys().display()))?;
     }

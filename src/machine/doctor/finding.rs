@@ -23,15 +23,13 @@ pub enum Check {
     Snapshots,
 }
 
-/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub check: Check,
-    /// What the check has found, or why it was skipped. This is text for the user.
+    /// What the check has found, or why it was skipped.
     pub found: String,
-    /// What the user should change. `None`: the finding is good, or the check was skipped.
+    /// What the user should change.
     pub change: Option<String>,
-    /// Whether the check could not be made, for example for lack of permission.
     pub skipped: bool,
 }
 
@@ -54,7 +52,6 @@ impl Check {
         Finding { skipped: true, ..self.good(why) }
     }
 
-    /// A good finding if `is_good`, and otherwise a bad one that asks for `change`.
     pub(crate) fn good_if(self, is_good: bool, found: String, change: &str) -> Finding {
         if is_good { self.good(found) } else { self.bad(found, change) }
     }

@@ -1,5 +1,4 @@
-//! The checks of this machine: its disk, limits, backup, certificate, kernel and memory. They may block, so each runs
-//! on a thread of its own.
+//! The checks of this machine: its disk, limits, backup, certificate, kernel and memory. They may block.
 
 use super::finding::{Check, Finding};
 use crate::mount::points::check_fuse;
@@ -18,19 +17,17 @@ use rustix::process::{Resource, getrlimit};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The least acceptable free space. A node keeps 128 MiB in reserve and writes Raft snapshots, so with less free space
-/// than this it soon refuses changes.
+/// A node keeps 128 MiB in reserve and writes Raft snapshots, so with less free space than this it soon refuses
+/// changes.
 const SPACE_MIN_BYTES: u64 = 1 << 30;
-/// The slowest acceptable disk sync. Every change waits for a sync on a majority of the nodes. SSDs need 0.1 to 5 ms,
-/// hard disks about 10 ms.
+/// Every change waits for a sync on a majority of the nodes. SSDs need 0.1 to 5 ms, hard disks about 10 ms.
 const SYNC_MAX: Duration = Duration::from_millis(20);
-/// How many syncs are measured. Their median counts, because other programs use the disk as well.
+/// The median counts, because other programs use the disk as well.
 const SYNCS: usize = 15;
 /// On a very slow disk, the syncs stop after this time, so that the check ends in time.
 const SYNCS_TIME_MAX: Duration = Duration::from_secs(1);
 const SYNC_BYTES: usize = 4096;
 
-/// Checks the free bytes and inodes on the disk of the data directory `data`. If both run out, the bytes are reported.
 pub fn disk_space(data: &Path) -> Finding {
     let check = Check::DiskSpace;
     let disk = match statvfs(data) {
@@ -47,7 +44,6 @@ pub fn disk_space(data: &Path) -> Finding {
     check.good_if(has_enough_bytes, found, "free space on this disk, or move to a larger disk (docs/disks.md)")
 }
 
-/// Checks how long a sync takes in the data directory. The file for this has no name, so nothing is left behind.
 pub fn disk_sync(data: &Path) -> Finding {
     let check = Check::DiskSync;
     let times = match sync_times(data) {
@@ -69,7 +65,7 @@ pub fn disk_sync(data: &Path) -> Finding {
     )
 }
 
-/// The times of several syncs, the shortest first. There is at least one.
+/// The shortest time comes first. There is at least one.
 fn sync_times(data: &Path) -> rustix::io::Result<Vec<Duration>> {
     let file = open(data, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?;
     let mut times = Vec::new();
@@ -86,9 +82,8 @@ fn sync_times(data: &Path) -> rustix::io::Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// Checks how many files the node may open. A node raises its soft limit to its hard limit, so the hard limit counts.
+/// A node raises its soft limit to its hard limit, so the hard limit counts.
 pub fn open_files(data: &Path) -> Finding {
-    // Read the limit of the node that uses `data`, or else of any node on this machine, or else of this process.
     let node_of_data = data.canonicalize().ok().and_then(|data| Daemon::find(&Service::Node(data)));
     let node = node_of_data.or_else(|| Daemon::find(&Service::AnyNode));
     let (who, limit) = match node.and_then(|node| hard_limit_of_open_files(node.pid)) {
@@ -109,23 +104,20 @@ fn hard_limit_of_open_files(pid: u32) -> Option<u64> {
     soft_and_hard.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// Checks this machine's nightly backup. It is no fault if that is turned off, because another machine may make the
-/// backups. A node then gets a good finding that says how to turn it on, and any other machine gets no finding.
+/// It is no fault if the nightly backup is turned off, because another machine may make the backups.
 pub fn backup(is_node: bool) -> Option<Finding> {
     const ADVICE: &str = "mend the cause, and run `keelfs nightly run`";
     const HINT: &str = "this machine makes no nightly backup; turn it on with `keelfs nightly on DIR`";
     match settings::health() {
-        // The nightly backup is turned off.
         Ok(None) => is_node.then(|| Check::Backup.good(HINT)),
         Ok(Some(NightlyHealth::Good(found))) => Some(Check::Backup.good(found)),
         Ok(Some(NightlyHealth::Bad { found, advice })) => Some(Check::Backup.bad(found, advice)),
-        // An error is a bad finding only for root. Another user may just lack a permission.
+        // A user other than root may just lack a permission.
         Err(why) if rustix::process::geteuid().is_root() => Some(Check::Backup.bad(why.message, ADVICE)),
         Err(why) => Some(Check::Backup.skipped(why.message)),
     }
 }
 
-/// Checks that the certificate in this directory can be used, and does not expire soon.
 pub fn keys(directory: Option<&Path>) -> Finding {
     let check = Check::Keys;
     let Some(directory) = directory else {
@@ -145,8 +137,7 @@ pub fn keys(directory: Option<&Path>) -> Finding {
         Ok(()) => check.good(format!(
             "the {role} certificate in {shown} is valid for more than {days} days, and its key is private"
         )),
-        // `valid_for` verifies the certificate as if that many days had passed. Its error is not shown, because it
-        // would call the certificate expired already.
+        // The error is not shown, because it would call the certificate expired already.
         Err(_) => check.bad(
             format!("the certificate in {shown} expires within {days} days"),
             "replace it, and those of the other machines (docs/keys.md)",
@@ -154,7 +145,6 @@ pub fn keys(directory: Option<&Path>) -> Finding {
     }
 }
 
-/// Checks that FUSE is available, and that this kernel has all features that mounts need.
 pub fn fuse() -> Vec<Finding> {
     let check = Check::Fuse;
     let missing = check_fuse().err().map(|why| check.bad("mounts are not possible", why.message));
@@ -163,8 +153,7 @@ pub fn fuse() -> Vec<Finding> {
     if found.is_empty() { vec![check.good("the kernel supports all that mounts need")] } else { found }
 }
 
-/// Checks that the machine's memory is not nearly used up. Linux kills large processes when memory runs out, and a
-/// node is often the largest one.
+/// Linux kills large processes when memory runs out, and a node is often the largest one.
 pub fn memory() -> Finding {
     let Some(memory) = memory::machine() else { return Check::Memory.skipped("/proc/meminfo is missing") };
     let found = format!("{} of {} are in use", size(memory.used), size(memory.bytes));

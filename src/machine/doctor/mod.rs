@@ -1,11 +1,9 @@
 //! `keelfs doctor`: what to change on this machine and its connections, the most important first.
 //!
-//! Each check is a function that compares what it finds with a threshold, and returns a [`Finding`]. For example, a
-//! disk sync of 35 ms exceeds the threshold of 20 ms, so the finding advises a faster disk. The thresholds and their
-//! reasons are constants beside the checks.
+//! Each check compares what it finds with a threshold, and returns a [`Finding`]. The thresholds and their reasons are
+//! constants beside the checks.
 //!
-//! The subcommand changes nothing, and ends within ten seconds, even if a disk, a mount or a node hangs. The problems
-//! of the cluster as a whole are those that `keelfs status` reports.
+//! The subcommand changes nothing, and ends within ten seconds, even if a disk, a mount or a node hangs.
 
 mod finding;
 mod machine;
@@ -28,39 +26,30 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The time limit of each of the two steps that need the network: first finding the addresses of the nodes, and then
-/// checking the connections to them.
+/// For each of two steps: finding the addresses of the nodes, and checking the connections to them.
 const CHECK_TIME: Duration = Duration::from_secs(4);
-/// The time limit for the *overview*: the state and the problems of the cluster, as `keelfs status` shows them. This
-/// limit is the longest, because a silent node delays several requests in a row.
+/// This limit is the longest, because a silent node delays several requests in a row.
 const OVERVIEW_TIME: Duration = Duration::from_secs(9);
 /// The part of [`OVERVIEW_TIME`] that looking up the names of the members may take.
 const LOOKUP_TIME: Duration = Duration::from_secs(2);
-/// The time limit for the checks of this machine. They run while the two steps that need the network do, so they may
-/// take as long as both together.
+/// The checks of this machine run during both steps of [`CHECK_TIME`].
 const LOCAL_CHECK_TIME: Duration = CHECK_TIME.saturating_mul(2);
 
 /// What the user has named.
 pub struct Named {
     pub data: bool,
-    /// The certificate directory of `--tls`.
     pub keys: Option<PathBuf>,
-    /// Whether a flag names the cluster.
     pub cluster: bool,
 }
 
 /// Finds the cluster that the user means. It may block.
 pub type FindCluster = Box<dyn FnOnce(&Local) -> ExitResult<Remote> + Send>;
 
-/// Runs all checks.
 pub async fn examine(local: Local, named: Named, find: FindCluster) -> ExitResult<Vec<Finding>> {
     let local = Arc::new(local);
-    // A directory that `--data` names is checked even if it is missing. Without that flag, a missing directory only
-    // means that this machine has no node.
+    // Without `--data`, a missing directory only means that this machine has no node.
     let should_check_data = named.data || local.data.exists();
     let data = should_check_data.then(|| local.data.clone());
-    // The certificate directory is that of `--tls`, or else of `KEELFS_TLS`, or else of the settings. If the variable
-    // applies, `local.keys` returns `None`, and `keys_directory` reads the variable.
     let keys_of_flag_or_settings = local.keys(named.keys.as_deref());
     let keys = keelfs_client::keys_directory(keys_of_flag_or_settings.as_deref())?;
     let is_superseded = local.open_node().is_ok_and(|node| node.is_superseded());
@@ -73,22 +62,18 @@ pub async fn examine(local: Local, named: Named, find: FindCluster) -> ExitResul
     let mut findings = [machine, overlaps, connections].concat();
     drop_misleading(&mut findings, is_superseded);
 
-    // What needs a change comes first, and what was not checked comes last.
     findings.sort_by_key(|finding| (!finding.needs_change(), finding.skipped, finding.check));
     Ok(findings)
 }
 
-/// Removes the findings that would distract from the real problem. `is_superseded`: `keelfs recover` has created a new
-/// cluster from the data of another node, while this machine's node still belongs to the old cluster.
+/// `is_superseded`: `keelfs recover` has created a new cluster from the data of another node.
 fn drop_misleading(findings: &mut Vec<Finding>, is_superseded: bool) {
-    // A superseded node can neither connect nor mount, and advice about connections or mounts would not change that.
-    // Only the advice from the check of its service helps. So if there is such advice, drop the findings of symptoms.
+    // A superseded node can neither connect nor mount. Only the advice from the check of its service helps.
     if is_superseded && has_failed(findings, Check::Service) {
         findings.retain(|finding| !matches!(finding.check, Check::Nodes | Check::Mounts | Check::Cluster));
     }
-    // Each of these checks can have several findings, and a good one would seem to contradict a bad one. For example,
-    // the nodes refuse this machine's certificate as revoked, while the check of its files finds it valid. So once a
-    // check has a bad finding, only its bad findings are shown.
+    // A good finding would seem to contradict a bad one of the same check. For example, the nodes refuse this machine's
+    // certificate as revoked, while the check of its files finds it valid.
     for check in [Check::Keys, Check::Mounts, Check::Nodes, Check::DiskSpace] {
         if has_failed(findings, check) {
             findings.retain(|finding| finding.check != check || finding.needs_change());
@@ -100,13 +85,10 @@ fn has_failed(findings: &[Finding], check: Check) -> bool {
     findings.iter().any(|finding| finding.check == check && finding.needs_change())
 }
 
-/// A check of this machine, and the function that runs it.
 type LocalCheck = (Check, Box<dyn FnOnce() -> Vec<Finding> + Send>);
 
-/// Runs the checks of this machine. Each gets a thread, because a disk or a mount may not respond. `data` is the node's
-/// data directory, and `keys` is the certificate directory.
+/// Each check gets a thread, because a disk or a mount may not respond.
 async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<PathBuf>) -> Vec<Finding> {
-    // Makes a check of the data directory, which is skipped if this machine has none.
     let with_data = |check: Check, run: fn(&Path) -> Finding| -> LocalCheck {
         let data = data.clone();
         let why_skipped = "no data directory of a node: name it with --data";
@@ -124,7 +106,6 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
         (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
         (Check::Mounts, Box::new(move || mounts::check(&for_mounts))),
     ];
-    // If one of these checks times out, it counts as not checked.
     let others: [LocalCheck; 6] = [
         (Check::Service, Box::new(move || service::check(&local).into_iter().collect())),
         with_data(Check::OpenFiles, machine::open_files),
@@ -140,8 +121,6 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
     join_all(of_storage.into_iter().chain(others)).await.concat()
 }
 
-/// Runs one check with a time limit. A timeout is a bad finding if there is advice for it, and otherwise skips the
-/// check.
 async fn run_in_time((check, run): LocalCheck, advice_after_timeout: Option<&str>) -> Vec<Finding> {
     let late = format!("no result within {LOCAL_CHECK_TIME:?}");
     match (timeout(LOCAL_CHECK_TIME, tokio::task::spawn_blocking(run)).await, advice_after_timeout) {
@@ -152,9 +131,7 @@ async fn run_in_time((check, run): LocalCheck, advice_after_timeout: Option<&str
     }
 }
 
-/// Runs the checks that need the nodes.
 async fn check_connections(named: &Named, find: FindCluster, local: Arc<Local>) -> Vec<Finding> {
-    // Unless a flag or the environment names a cluster, the one to check is that to which this machine belongs.
     let is_own_cluster = !named.cluster && matches!(keelfs_client::nodes_of_environment(), Ok(None));
     if is_own_cluster && named.keys.is_none() && local.needs_root() {
         return vec![Check::Nodes.skipped("only root can read the private key of this machine")];
@@ -172,11 +149,9 @@ async fn check_connections(named: &Named, find: FindCluster, local: Arc<Local>) 
         timeout_at(deadline, overview(&remote)),
         timeout(CHECK_TIME, check_snapshot_access(&remote))
     );
-    // An overview that has timed out is missing, like one that has failed.
     let overview = overview.unwrap_or(None);
 
-    // A client's mounts start with a stored list of nodes. `check_responses` compares that list with the members, to
-    // find out whether it is outdated. The list says nothing about another cluster that the user has named.
+    // A client's stored list of nodes says nothing about another cluster that the user has named.
     let client_list = if is_own_cluster { nodes_of_this_client() } else { None };
     let mut findings = nodes::check_responses(&probes, overview.as_ref(), client_list);
     match &overview {
@@ -194,13 +169,11 @@ async fn check_connections(named: &Named, find: FindCluster, local: Arc<Local>) 
     findings
 }
 
-/// The nodes that `keelfs setup` has listed for this machine's mounts. `None`: this machine was not set up as a client,
-/// or the list cannot be read.
 fn nodes_of_this_client() -> Option<NodeList> {
     std::fs::read_to_string(NODES).ok()?.parse().ok()
 }
 
-/// Finds the cluster on another thread and with a time limit, because the lookup of names may hang.
+/// The lookup of names may hang.
 async fn find_cluster(find: FindCluster, local: Arc<Local>) -> ExitResult<Remote> {
     let search = tokio::task::spawn_blocking(move || find(&local));
     match timeout(CHECK_TIME, search).await {
@@ -214,8 +187,8 @@ async fn overview(remote: &Remote) -> Option<Overview> {
     Some(remote.overview(roster, LOOKUP_TIME).await)
 }
 
-/// Reports the schedules that take snapshots of the tree. A cluster may do without snapshots, so the finding is always
-/// good. `None`: no node reports the schedules, or one is failing, which the overview already lists as a problem.
+/// A cluster may do without snapshots, so the finding is always good. A failing schedule is already a problem of the
+/// overview.
 fn schedules(overview: &Overview) -> Option<Finding> {
     let report = overview.tree_snapshots.as_ref().filter(|report| report.failing_schedules.is_empty())?;
     Some(Check::Snapshots.good(match &report.schedules[..] {

@@ -1,11 +1,7 @@
 //! Compares the mounts that the settings and `/etc/fstab` ask for with those that exist.
 //!
-//! A mount keeps the program and the options of its start. For example, after `notify` is added to a line of
-//! `/etc/fstab`, the running mount still lacks it, and the finding advises `keelfs remount`. A mount may also be
-//! missing, dead or silent. In this file, `servers` are the processes that serve mounts on this machine.
-//!
-//! A node makes the mount that its settings name. A client has no node, so `keelfs setup` gives it a line in
-//! `/etc/fstab`, and lists the cluster's nodes in the file [`NODES`].
+//! A mount keeps the program and the options of its start. In this file, `servers` are the processes that serve mounts
+//! on this machine.
 
 use super::finding::{Check, Finding};
 use super::volumes;
@@ -29,26 +25,20 @@ use std::path::{Path, PathBuf};
 
 const CHECK: Check = Check::Mounts;
 
-/// A mount as the node's settings or `/etc/fstab` ask for it.
 struct WantedMount {
     /// The file that asks for the mount.
     file: String,
-    /// The directory of the tree that the mount should show. `None`: there is nothing to compare, as for the node's
-    /// mount.
+    /// The directory of the tree. `None`: there is nothing to compare, as for the node's mount.
     directory: Option<String>,
-    /// The mount options, separated by commas.
     options: String,
     /// The shell command that makes the mount.
     command: String,
-    /// Whether the node makes this mount, rather than a line of `/etc/fstab`.
     is_of_node: bool,
-    /// Whether `keelfs remount` replaces the mount.
     can_remount: bool,
 }
 
-/// Checks each mount that exists or should exist.
 pub fn check(local: &Local) -> Vec<Finding> {
-    // Each mount point, with what a file asks for there. `None`: the mount exists, but no file asks for it.
+    // `None`: the mount exists, but no file asks for it.
     let existing = table::mounts().into_iter().filter(|mount| mount.is_ours());
     let mut mounts: BTreeMap<PathBuf, Option<WantedMount>> = existing.map(|mount| (mount.path, None)).collect();
     for (path, wanted) in wanted_by_fstab().into_iter().chain(wanted_by_node(local)) {
@@ -65,8 +55,6 @@ pub fn check(local: &Local) -> Vec<Finding> {
     });
     findings.extend(check_detached(&servers));
 
-    // A client that should have a mount needs a line for it in fstab. `fstab::lines` has the keelfs mounts and the bind
-    // mounts of their directories. A bind mount alone is not enough.
     let wants_mount = local.settings_of_service().is_some_and(|settings| settings.mount.is_some());
     let is_client_with_mount = wants_mount && Path::new(NODES).exists();
     let has_mount_line = || fstab::lines().iter().any(|line| !line.is_bind());
@@ -76,7 +64,6 @@ pub fn check(local: &Local) -> Vec<Finding> {
     if findings.is_empty() { vec![CHECK.good("none on this machine")] } else { findings }
 }
 
-/// Finds the lines of fstab that would be refused, because another mount shows the same files.
 pub async fn check_overlaps(local: &Local) -> Vec<Finding> {
     let overlaps = next_boot::overlaps(local).await;
     overlaps
@@ -85,7 +72,6 @@ pub async fn check_overlaps(local: &Local) -> Vec<Finding> {
         .collect()
 }
 
-/// The mount that the node's settings ask for. `None` also if the node does not exist, or has left its cluster.
 fn wanted_by_node(local: &Local) -> Option<(PathBuf, WantedMount)> {
     let (file, settings) = local.settings_of_node()?;
     let data_directory = DataDirectory::open(&settings.data).ok()?;
@@ -105,10 +91,7 @@ fn wanted_by_node(local: &Local) -> Option<(PathBuf, WantedMount)> {
     Some((settings.mount.clone()?, wanted))
 }
 
-/// Checks that the mounts of `keelfs setup` suit containers. `keelfs setup --containers` *prepares* a machine for them:
-/// it chooses the mount options, and lists the systemd units that must start after the mount.
 pub fn check_containers(local: &Local) -> Vec<Finding> {
-    // The options of each mount, by mount point.
     let mut mounts: BTreeMap<PathBuf, String> = BTreeMap::new();
     if local.settings_of_service().is_some()
         && let Some((path, wanted)) = wanted_by_node(local)
@@ -122,14 +105,13 @@ pub fn check_containers(local: &Local) -> Vec<Finding> {
         return check_container_options(mounts).into_iter().chain(check_listed_units()).collect();
     }
 
-    // The machine is not prepared for containers. That is a problem only if a container uses a mount. There is nothing
-    // to say if no container engine is installed, or if there is no mount.
+    // That the machine is not prepared is a problem only if a container uses a mount.
     let Some(hint) = containers::hint() else { return Vec::new() };
     if mounts.is_empty() {
         return Vec::new();
     }
     // A container may also reach the tree through a line of fstab that `keelfs setup` has not made, such as a bind
-    // mount. So the mount points of all lines that show the tree count too.
+    // mount.
     let points: Vec<_> = mounts.into_keys().chain(fstab::lines().into_iter().map(|line| line.target)).collect();
     let Some(user) = volumes::container_using(&points) else { return vec![CHECK.good(hint)] };
     vec![CHECK.bad(
@@ -138,8 +120,8 @@ pub fn check_containers(local: &Local) -> Vec<Finding> {
     )]
 }
 
-/// Reports the first mount that lacks the option `restart`. Containers need it to get over an outage, but earlier
-/// releases did not add it when they prepared a machine.
+/// Containers need the option `restart` to get over an outage, but earlier releases did not add it when they prepared a
+/// machine.
 fn check_container_options(mounts: BTreeMap<PathBuf, String>) -> Option<Finding> {
     let mut lacking = mounts.into_iter().map(|(path, options)| (path, containers::missing_outage_options(&options)));
     let (path, missing) = lacking.find(|(_, missing)| !missing.is_empty())?;
@@ -153,8 +135,6 @@ fn check_container_options(mounts: BTreeMap<PathBuf, String>) -> Option<Finding>
     ))
 }
 
-/// The administrator can add units to the list of those that must start after the mount. This checks that systemd knows
-/// each added unit.
 fn check_listed_units() -> Option<Finding> {
     let mut unknown = containers::added_units();
     // systemd shows only the instances of a template, so `name@.service` is looked up as `name@any.service`.
@@ -168,7 +148,6 @@ fn check_listed_units() -> Option<Finding> {
     ))
 }
 
-/// The mounts that `/etc/fstab` asks for. A mount on demand counts only while it is mounted.
 fn wanted_by_fstab() -> Vec<(PathBuf, WantedMount)> {
     let mut all = Vec::new();
     for line in fstab::lines() {
@@ -192,7 +171,6 @@ fn wanted_by_fstab() -> Vec<(PathBuf, WantedMount)> {
     all
 }
 
-/// Checks one mount. `wanted` is `None` if no file asks for it.
 fn check_mount(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) -> Finding {
     let shown = shell_word(path);
     if let Some(WantedMount { file, options, command, .. }) = wanted {
@@ -204,8 +182,6 @@ fn check_mount(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) ->
         }
     }
 
-    // There are two ways to mount again. The user can always do it by hand. For a mount that still responds,
-    // `keelfs remount` is better, if it can replace this mount.
     let remount_by_hand = match wanted {
         Some(wanted) => format!("end the programs that use it, and run `keelfs umount {shown} && {}`", wanted.command),
         None => format!("run `keelfs umount {shown}`, and mount it again"),
@@ -238,8 +214,7 @@ fn check_mount(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) ->
     }
 }
 
-/// The advice for a mount that does not respond. As the last resort, the user should kill the mount's process. A lazy
-/// unmount alone would not help, because programs would go on waiting in the detached mount.
+/// A lazy unmount alone would not help, because programs would go on waiting in the detached mount.
 fn remedy_for_silence(path: &Path, wanted: Option<&WantedMount>, servers: &[Daemon]) -> String {
     let server =
         table::mounted_at(path).and_then(|mount| servers.iter().find(|server| is_served_by(&mount, server.pid)));
@@ -259,13 +234,11 @@ fn remedy_for_silence(path: &Path, wanted: Option<&WantedMount>, servers: &[Daem
     )
 }
 
-/// The advice for a mount whose process is paused by a signal such as SIGSTOP.
 fn remedy_for_stop(server: &Daemon) -> String {
     format!("its process is stopped, so programs there wait: run `kill -CONT {}`", server.pid)
 }
 
-/// Finds mounts that are detached and whose process is paused by a signal. After a lazy unmount, no path leads to such
-/// a mount, so `check_mount` misses it. But programs may still wait in it.
+/// After a lazy unmount, no path leads to a mount, so `check_mount` misses it. But programs may still wait in it.
 fn check_detached(servers: &[Daemon]) -> Vec<Finding> {
     let mounts = table::mounts();
     let mut findings = Vec::new();
@@ -278,7 +251,6 @@ fn check_detached(servers: &[Daemon]) -> Vec<Finding> {
     findings
 }
 
-/// Fails if a mount with these options would fail.
 fn check_options(options: &str) -> ExitResult {
     let mut others = Vec::new();
     for option in keelfs_fuse::split(options) {
@@ -297,8 +269,7 @@ fn check_options(options: &str) -> ExitResult {
     mount_options(&others).map(drop)
 }
 
-/// Describes how the running mount at `path` differs from what mounting it again would give. A mount keeps its program
-/// and its options through upgrades and restarts of the node. `processes` are those that serve this path.
+/// How the running mount differs from what mounting it again would give.
 fn difference(processes: &[&Daemon], path: &Path, wanted: Option<&WantedMount>) -> Option<String> {
     let mut last_difference = None;
     for process in processes {
@@ -311,7 +282,7 @@ fn difference(processes: &[&Daemon], path: &Path, wanted: Option<&WantedMount>) 
     last_difference
 }
 
-/// How one process differs from what is wanted. `None`: it does not differ, or that cannot be determined.
+/// `None`: the process does not differ, or that cannot be determined.
 fn difference_of(process: &Daemon, path: &Path, wanted: Option<&WantedMount>) -> Option<String> {
     if process.is_outdated() {
         return Some("is served by another release than the installed one".into());
@@ -335,20 +306,16 @@ fn difference_of(process: &Daemon, path: &Path, wanted: Option<&WantedMount>) ->
     differs.then(|| format!("has the options {running:?}, but {file} asks for {options:?}"))
 }
 
-/// The nodes and the directory of the tree that a process mounts. The process was started as
-/// `keelfs mount --own-session EXPORT MOUNT_POINT`, so the export is the argument after that flag.
+/// The process was started as `keelfs mount --own-session EXPORT MOUNT_POINT`.
 fn export_of(process: &Daemon) -> Option<Export> {
     process.option("--own-session")?.to_str()?.parse().ok()
 }
 
-/// Parses mount options, so that those of a running mount can be compared with those in a file. `None`: they are
-/// invalid.
 fn comparable_options(options: &str) -> Option<MountOptions> {
     let defaults = mount_options(&[]).ok()?;
     let mut parsed = defaults.clone();
     parsed.take_known(&keelfs_fuse::split(options)).ok()?;
-    // mount(8) and systemd add options by themselves, which must not count as differences. So these fields are reset to
-    // their defaults.
+    // mount(8) and systemd add options by themselves, which must not count as differences.
     let MountOptions { retry, execute, labels, without_effect, .. } = defaults;
     Some(MountOptions { retry, execute, labels, without_effect, ..parsed })
 }

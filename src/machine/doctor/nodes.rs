@@ -1,8 +1,7 @@
 //! The checks of the connections to the nodes that the user has named, and the problems of their cluster.
 //!
-//! The checks have two sources. A [`Probe`] is what this machine measures when it asks one address directly. The
-//! [`Overview`] is the state of all members as `keelfs status` shows it, and is missing if the cluster has not answered
-//! in time. A problem that both sources show, such as a node that is down, is reported only once.
+//! The checks have two sources: a [`Probe`] of each address, and the [`Overview`], which is missing if the cluster has
+//! not answered in time. A problem that both sources show is reported only once.
 
 use super::finding::{Check, Finding};
 use crate::remote::Remote;
@@ -19,24 +18,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How far a node's clock may be from this machine's. The leader's clock gives files their times, and programs such as
-/// `make` and `rsync` compare them with the times of this machine.
+/// How far a node's wall clock may be from this machine's. The leader's wall clock gives files their times, and
+/// programs such as `make` and `rsync` compare them with the times of this machine.
 const CLOCK_MAX: Duration = Duration::from_millis(500);
-/// How many round trips to a node are measured. The fastest counts, because the others also waited for something else.
+/// The fastest round trip counts, because the others also waited for something else.
 const ROUND_TRIPS: usize = 5;
 
-/// The result of asking the node at one address.
 pub struct Probe {
     address: SocketAddr,
-    /// `Err`: why there was no response.
     status: Result<NodeStatus, String>,
-    /// The fastest round trip. `None`: none has succeeded.
+    /// The fastest one.
     round_trip: Option<Duration>,
-    /// The offset of the node's clock, as measured in that round trip.
+    /// As measured in that round trip.
     clock: Option<ClockOffset>,
 }
 
-/// Probes all named nodes at the same time, for at most `limit`.
 pub async fn probe_all(remote: &Remote, limit: Duration) -> Vec<Probe> {
     let deadline = remote.deadline().min(Instant::now() + limit);
     join_all(remote.nodes().iter().map(|address| probe(remote, *address, deadline))).await
@@ -64,12 +60,11 @@ fn responding(probes: &[Probe]) -> impl Iterator<Item = (&Probe, &NodeStatus)> {
     probes.iter().filter_map(|probe| Some((probe, probe.status.as_ref().ok()?)))
 }
 
-/// Checks that the named nodes respond, belong to one cluster, and are all of its members. If this machine is a client,
-/// `client_list` is the list of nodes with which its mounts start.
+/// If this machine is a client, `client_list` is the list of nodes with which its mounts start.
 pub fn check_responses(probes: &[Probe], overview: Option<&Overview>, client_list: Option<NodeList>) -> Vec<Finding> {
     let check = Check::Nodes;
-    // A revoked certificate makes probes fail although their nodes run. Report only the revocation, because the advice
-    // of `no_connection`, to start the node or to open its port, would not help.
+    // A revoked certificate makes probes fail although their nodes run, so the advice of `no_connection` would not
+    // help.
     if let Some(why) = probes.iter().filter_map(|probe| probe.status.as_ref().err()).find(|why| is_revocation(why)) {
         let advice = "run `keelfs setup --invitation - --new-keys`, and paste a new invitation";
         return vec![Check::Keys.bad(why, advice)];
@@ -95,7 +90,7 @@ pub fn check_responses(probes: &[Probe], overview: Option<&Overview>, client_lis
     findings
 }
 
-/// The finding for a node that has not responded. `members` is empty if the members are unknown.
+/// `members` is empty if the members are unknown.
 fn no_connection(probe: &Probe, members: &[&NodeReport]) -> Option<Finding> {
     let Err(why) = &probe.status else { return None };
     let member = members.iter().find(|member| member.address == probe.address);
@@ -108,7 +103,6 @@ fn no_connection(probe: &Probe, members: &[&NodeReport]) -> Option<Finding> {
     Some(Check::Nodes.bad(format!("no connection to {name}: {why}"), advice))
 }
 
-/// The finding if the nodes that respond belong to several clusters.
 fn mixed_clusters(probes: &[Probe]) -> Option<Finding> {
     let mut by_cluster = ClusterProbe::default();
     for (probe, status) in responding(probes) {
@@ -119,14 +113,13 @@ fn mixed_clusters(probes: &[Probe]) -> Option<Finding> {
         Err(error) => error.to_string(),
         // `keelfs recover` has replaced one cluster by another, but nodes of the former one still run.
         Ok(Some((_current_cluster, Some(warning)))) => warning,
-        // There is one cluster, or no node has responded.
         Ok(_) => return None,
     };
     Some(Check::Nodes.bad(found, "correct the list of nodes, on all machines"))
 }
 
-/// The finding if a client's list of nodes differs from the members. A running mount follows the changes of the
-/// members, but the next mount starts from the list. `members` has their hosts, and is empty if they are unknown.
+/// A running mount follows the changes of the members, but the next mount starts from the list. `members` is empty if
+/// they are unknown.
 fn outdated_list(list: &NodeList, members: BTreeSet<String>) -> Option<Finding> {
     let listed: BTreeSet<_> = list.0.iter().map(ToString::to_string).collect();
     if members.is_empty() || listed == members {
@@ -136,20 +129,19 @@ fn outdated_list(list: &NodeList, members: BTreeSet<String>) -> Option<Finding> 
     Some(Check::Nodes.bad(format!("this client knows {list}, but the members are {members}"), "run `keelfs setup`"))
 }
 
-/// What needs attention according to `keelfs status`, unless a probe has found the same.
 pub fn problems(overview: &Overview, probes: &[Probe]) -> Vec<Finding> {
     let serious = overview.problems.iter().filter(|problem| problem.severity != Severity::Notice);
     serious.filter_map(|problem| finding_for(problem, overview, probes)).collect()
 }
 
-/// Assigns a problem of `keelfs status` to a check. `None`: the probes cover that problem.
+/// `None`: the probes cover that problem.
 fn finding_for(problem: &Problem, overview: &Overview, probes: &[Probe]) -> Option<Finding> {
     let report = problem.node.and_then(|node| overview.report(node));
     let probe = probes.iter().find(|probe| report.is_some_and(|report| report.address == probe.address));
     let check = match problem.name {
         // `check_responses` reports a node whose probe has failed.
         "node-down" if probe.is_some_and(|probe| probe.status.is_err()) => return None,
-        // `clocks` reports each probed node whose clock differs from this machine's.
+        // `clocks` reports each probed node.
         "wrong-clock" if probe.is_some() => return None,
         // If all nodes differ from this machine by about the same offset, the problem blames this machine's clock, and
         // names no node. `clocks` reports the same offset for each probed node.
@@ -167,7 +159,6 @@ fn finding_for(problem: &Problem, overview: &Overview, probes: &[Probe]) -> Opti
     Some(check.bad(label + &problem.what, &problem.advice))
 }
 
-/// Compares the clock of each node with that of this machine.
 pub fn clocks(probes: &[Probe]) -> Vec<Finding> {
     let check = Check::Clock;
     let clocks: Vec<_> = responding(probes).filter_map(|(probe, status)| Some((status.node, probe.clock?))).collect();
@@ -184,7 +175,6 @@ pub fn clocks(probes: &[Probe]) -> Vec<Finding> {
     findings
 }
 
-/// Checks the round trip to the farthest node, and names each far machine that slows down changes.
 pub fn round_trips(probes: &[Probe], overview: Option<&Overview>) -> Vec<Finding> {
     let measured = responding(probes).filter_map(|(probe, status)| Some((status.node, probe.round_trip?)));
     let round_trips: BTreeMap<NodeId, Duration> = measured.collect();
@@ -200,7 +190,6 @@ pub fn round_trips(probes: &[Probe], overview: Option<&Overview>) -> Vec<Finding
     findings
 }
 
-/// `None`: no round trip was measured.
 fn farthest_node(round_trips: &BTreeMap<NodeId, Duration>) -> Option<Finding> {
     let (farthest, longest) = round_trips.iter().max_by_key(|(_, time)| **time)?;
     let found = format!("{:.1} ms to node {farthest}, the farthest", longest.as_secs_f64() * 1e3);
@@ -217,7 +206,6 @@ fn far_leader(members: &[Member], round_trips: &BTreeMap<NodeId, Duration>) -> O
     Some(Check::RoundTrips.bad(found, format!("a majority is nearer, so run `keelfs member lead {nearer}`")))
 }
 
-/// The findings for this node, and for its farthest client, if each change waits for them.
 fn far_readers(node: &NodeReport, clients: &[ClientReport]) -> Vec<Finding> {
     let finding = |reader: String, delay_ms| {
         let found = format!("each change waits {delay_ms} ms longer for {reader}, which is far, and keeps reading");
@@ -251,7 +239,6 @@ fn nearer_leader(members: &[Member], round_trips: &BTreeMap<NodeId, Duration>) -
     data_nodes.min_by_key(|member| round_trip(member)).map(|member| member.report.id)
 }
 
-/// Checks that all nodes run the same release. `None`: no node has responded.
 pub fn versions(probes: &[Probe]) -> Option<Finding> {
     let mut versions: BTreeMap<&str, BTreeSet<NodeId>> = BTreeMap::new();
     for (_, status) in responding(probes) {
@@ -262,7 +249,6 @@ pub fn versions(probes: &[Probe]) -> Option<Finding> {
     (!found.is_empty()).then(|| Check::Versions.good_if(found.len() == 1, found.join(", "), advice))
 }
 
-/// For example, `node 1` or `nodes 2, 3`.
 fn list_of(nodes: &BTreeSet<NodeId>) -> String {
     let list: Vec<_> = nodes.iter().map(NodeId::to_string).collect();
     format!("{} {}", if list.len() == 1 { "node" } else { "nodes" }, list.join(", "))

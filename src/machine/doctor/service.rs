@@ -1,7 +1,4 @@
-//! Compares the node that the settings ask for with what systemd runs.
-//!
-//! The keelfs package installs one settings file, and a systemd service that runs a node with those settings. The
-//! finding is bad if, for example, that service is stopped, or if the settings were edited after it started.
+//! Compares the node that the package's settings ask for with what systemd runs.
 
 use super::finding::{Check, Finding};
 use crate::error::{Exit, ExitResult};
@@ -21,13 +18,11 @@ const CHECK: Check = Check::Service;
 const RESTART: &str =
     "run `systemctl restart keelfs`, unless `keelfs status` shows that another node is down, full or behind";
 
-/// Checks that this machine's node runs. `None`: the package's service is not meant to run the node of `local`.
+/// `None`: the package's service is not meant to run the node of `local`.
 pub fn check(local: &Local) -> Option<Finding> {
     if local.needs_root() {
         return Some(CHECK.bad("this user cannot check the node and its certificate", "run `sudo keelfs doctor`"));
     }
-    // The service runs only the node of the package's settings file. There is nothing to check if that file is missing,
-    // or if `--config` or `--data` has named another node.
     let settings = local.settings_of_service()?;
     let data = &settings.data;
     if !DataDirectory::exists(data) {
@@ -37,14 +32,12 @@ pub fn check(local: &Local) -> Option<Finding> {
         Err(why) => CHECK.bad(why.message, remedy::of_package(data)),
         Ok(directory) if directory.removed => CHECK.good("the node has left its cluster"),
         Ok(_) if manager::has_node_unit() => check_unit(data).unwrap_or_else(|why| CHECK.skipped(why.message)),
-        // This machine has no systemd service for the node, so any process of a node counts.
         Ok(_) if Daemon::find(&Service::AnyNode).is_some() => CHECK.good("the node runs"),
         Ok(_) => CHECK.bad("the node does not run", format!("run `keelfs serve --config {SETTINGS}`")),
     })
 }
 
-/// The finding for a machine without a data directory. `None`: the machine is a client, which needs none, or its
-/// certificate cannot be loaded.
+/// `None`: the machine is a client, which needs no data directory, or its certificate cannot be loaded.
 fn without_data(settings: &Settings) -> Option<Finding> {
     // `keelfs setup` gives a certificate to nodes and clients alike, so a machine without one has not been set up.
     let Some(keys) = settings.tls.as_deref().filter(|keys| keys.exists()) else {
@@ -52,7 +45,6 @@ fn without_data(settings: &Settings) -> Option<Finding> {
                      `keelfs setup --invitation -`";
         return Some(CHECK.skipped(found));
     };
-    // Only a client has the file `NODES`, which lists the nodes that it mounts.
     if Path::new(NODES).exists() {
         return None;
     }
@@ -69,7 +61,6 @@ fn without_data(settings: &Settings) -> Option<Finding> {
     Some(CHECK.bad(found, advice))
 }
 
-/// Checks the node that systemd should run, with the data directory `data`.
 fn check_unit(data: &Path) -> ExitResult<Finding> {
     let at_boot = manager::node_property("UnitFileState")?;
     let enable = manager::enabling_command("keelfs", &at_boot);
@@ -82,7 +73,6 @@ fn check_unit(data: &Path) -> ExitResult<Finding> {
     } else if at_boot != "enabled" {
         CHECK.bad("the node runs, but will not start at the next boot", "run `systemctl enable keelfs`")
     } else if Daemon::open(pid, &Service::AnyNode).is_some_and(|node| node.is_outdated()) {
-        // The executable file was replaced while the node ran, as in an upgrade.
         CHECK.bad("the node runs another program than the installed one", TO_RESTART_IN_TURN)
     } else if are_settings_newer(&manager::node_property("ExecMainStartTimestampMonotonic")?) {
         CHECK.bad(format!("{SETTINGS} has changed since the node has started"), RESTART)
@@ -91,10 +81,8 @@ fn check_unit(data: &Path) -> ExitResult<Finding> {
     })
 }
 
-/// The finding for a service that has no process. `enable` is the command that starts the service.
 fn check_stopped_unit(data: &Path, enable: &str) -> ExitResult<Finding> {
-    // Somebody may have started the node by hand. That process must end before the service can use the data directory:
-    // `tail --pid` waits for its end.
+    // Somebody may have started the node by hand. That process must end before the service can use the data directory.
     let nodes = Daemon::all(&Service::AnyNode);
     if let Some(Daemon { pid, .. }) = nodes.into_iter().find(|node| has_file_open_in(node, data)) {
         let advice = format!("run `kill {pid} && tail --pid {pid} -f /dev/null && {enable}`");
@@ -107,17 +95,17 @@ fn check_stopped_unit(data: &Path, enable: &str) -> ExitResult<Finding> {
     Ok(CHECK.bad("the node does not run; `journalctl -u keelfs` gives the reason", advice))
 }
 
-/// Whether a node's process has a file in `data` open. A machine may also run the nodes of another cluster.
+/// A machine may also run the nodes of another cluster.
 fn has_file_open_in(node: &Daemon, data: &Path) -> bool {
     let Ok(data) = data.canonicalize() else { return false };
     workloads::files_of(node.pid).iter().any(|file| file.link.read_link().is_ok_and(|path| path.starts_with(&data)))
 }
 
-/// Whether the settings were changed after the node's start, which systemd gives in microseconds of the monotonic
-/// clock. A file's time is from the wall clock instead, so this compares how long ago both events were.
+/// systemd gives the node's start in microseconds of the monotonic clock. A file's time is from the wall clock instead,
+/// so this compares how long ago both events were.
 fn are_settings_newer(started_microseconds: &str) -> bool {
     let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
-    // If the time of the start is unknown, the node counts as started just now, so that the result is `false`.
+    // An unknown start gives the result `false`.
     let started = started_microseconds.parse().map_or(now, Duration::from_micros);
     let node_age = now.saturating_sub(started);
     let changed = std::fs::metadata(SETTINGS).and_then(|file| file.modified());

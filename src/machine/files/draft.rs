@@ -1,13 +1,12 @@
-//! The *draft*: the new file with which `keelfs update --rename` replaces an old one.
+//! The draft with which `keelfs update --rename` replaces a file.
 //!
 //! 1. [`Draft::new`] writes a file without a name, and gives it the owner, mode and attributes of the old file. It also
 //!    sets the attribute `replace-if` to the version of the old file.
 //! 2. [`Draft::link`] gives the draft a temporary name beside the old file.
-//! 3. [`Draft::rename`] renames the draft over the old file. That fails with `EBUSY` if the old file has changed.
+//! 3. [`Draft::rename`] renames the draft over the old file.
 //!
-//! The update as a whole is a compare-and-swap. So a change of the old file is reported as `EBUSY`, upon which the
-//! update starts again with the new content. If this process dies between the steps, the mount or the cluster removes
-//! the draft: see `fs::commands::drafts`.
+//! A change of the old file is reported as `EBUSY`. If this process dies between the steps, the mount or the cluster
+//! removes the draft: see `fs::commands::drafts`.
 
 use super::{attribute, directory_of};
 use crate::mounted_path::{link_to, mount_id};
@@ -24,14 +23,14 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-/// The largest content. There is a limit because the old and the new content are in this process's memory.
+/// The old and the new content are in this process's memory.
 pub const CONTENT_BYTES_MAX: usize = 1 << 30;
-/// While the draft is written, the old file is checked for changes after each part of this size.
+/// The old file is checked for changes after each part of this size.
 const PART_BYTES: usize = 4 << 20;
-/// How many symbolic links are followed, as in Linux.
+/// As in Linux.
 const LINKS_MAX: usize = 40;
 
-/// A new file that is ready to replace the old one. If it is dropped before the rename, it is removed.
+/// A draft that is dropped before the rename is removed.
 pub struct Draft {
     file: File,
     /// The path of the old file, after symbolic links.
@@ -42,24 +41,23 @@ pub struct Draft {
     name: Option<PathBuf>,
 }
 
-/// The fields of the attribute `keelfs.info` that a draft needs to know about the old file.
+/// The fields of the attribute `keelfs.info` that a draft needs.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Info {
     version: u64,
-    /// When the file expires, in seconds since 1970.
+    /// In seconds since 1970.
     expires: Option<i64>,
-    /// The expiry comes from a folder for temporary files. Such a file does not expire while it is locked.
+    /// The expiry comes from a folder for temporary files.
     #[serde(default)]
     expires_inside: bool,
-    /// Present if the file is deleted when a session ends.
     ephemeral: Option<IgnoredAny>,
     locks: Vec<IgnoredAny>,
 }
 
 impl Draft {
-    /// Writes the draft. `old` is the file at `path`, and had this version when it was read. `ttl_ns` is the new time
-    /// to live: 0 removes the expiry, and `None` keeps that of the old file.
+    /// `old` is the file at `path`, and had this version when it was read. A `ttl_ns` of 0 removes the expiry, and
+    /// `None` keeps that of the old file.
     pub fn new(path: &Path, old: &File, version: u64, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Draft> {
         let target = follow_links(path);
         let file = write_beside(&target, old, version, content)?;
@@ -85,7 +83,6 @@ impl Draft {
         }
 
         copy_attributes(old, &metadata, &file)?;
-        // If the old file has its expiry from a folder, the word `inside` gives the draft an expiry of the same kind.
         let suffix = if info.expires_inside { " inside" } else { "" };
         let expiry = match ttl_ns {
             Some(0) => None,
@@ -95,21 +92,18 @@ impl Draft {
         Ok(Draft { file, target, expiry, name: None })
     }
 
-    /// Gives the draft its temporary name, and then its expiry. With the name, the draft may inherit an expiry from its
-    /// directory, which must be replaced or removed.
+    /// With its name, the draft may inherit an expiry from its directory, which must be replaced or removed.
     pub fn link(&mut self) -> io::Result<()> {
         let name = self.target.with_file_name(format!("{}{}", Name::DRAFT, uuid::Uuid::new_v4().simple()));
         let name = self.name.insert(name);
         linkat(CWD, link_to(&self.file), CWD, &*name, AtFlags::SYMLINK_FOLLOW)?;
         match &self.expiry {
             Some((attribute, value)) => set(&self.file, attribute, value),
-            // The draft must not expire. If it has inherited an expiry, the value 0 removes that.
             None if attribute(&self.file, "keelfs.ttl").is_err_and(|why| is_no_attribute(&why)) => Ok(()),
             None => set(&self.file, "keelfs.ttl", "0"),
         }
     }
 
-    /// Replaces the old file, unless it has changed.
     pub fn rename(&mut self) -> io::Result<()> {
         std::fs::rename(self.name.as_ref().ok_or(ErrorKind::NotFound)?, &self.target)?;
         self.name = None;
@@ -125,21 +119,17 @@ impl Drop for Draft {
     }
 }
 
-/// The path after following the symbolic links at its end.
 fn follow_links(path: &Path) -> PathBuf {
     let mut target = path.to_owned();
     for _ in 0..LINKS_MAX {
         let Ok(next) = target.read_link() else { break };
-        // A relative link starts at the link's directory. An absolute link replaces the whole path.
         target = target.with_file_name(next);
     }
     target
 }
 
-/// Reads `keelfs.info`.
-///
-/// A mount with a scoped certificate may not read that attribute. On such a mount, this fails for a file that expires
-/// or is ephemeral. For any other file, only the field `version` matters, which has an attribute of its own.
+/// A mount with a scoped certificate may not read `keelfs.info`. Unless the file expires or is ephemeral, only the
+/// field `version` matters, which has an attribute of its own.
 fn info_of(file: &File) -> io::Result<Info> {
     let text = attribute(file, "keelfs.info");
     let is_forbidden = text.as_ref().is_err_and(|why| why.kind() == ErrorKind::PermissionDenied);
@@ -156,19 +146,18 @@ fn info_of(file: &File) -> io::Result<Info> {
     Ok(Info { version: super::version(file)?, ..Info::default() })
 }
 
-/// Writes the content to a new file without a name, in the directory of `target`. The result is open only for reading:
-/// it stays open beyond the rename, and Linux refuses to execute a file that is open for writing.
+/// The result is open only for reading: it stays open beyond the rename, and Linux refuses to execute a file that is
+/// open for writing.
 fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::Result<File> {
     let directory = rustix::fs::open(directory_of(target), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into();
-    // A file is in another mount than its directory only if the file itself is mounted there, as by a bind mount.
     if mount_id(&directory) != mount_id(old) {
         return Err(cannot_rename("it is a mount point"));
     }
     check_unchanged(old, version)?;
 
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-    // Begin with the old file's permissions, without special bits such as set-user-ID. For now, the owner must also be
-    // able to read and write the draft. `copy_attributes` sets the final mode.
+    // For now, the draft has no special bits such as set-user-ID, and its owner must be able to read and write it.
+    // `copy_attributes` sets the final mode.
     let mode = Mode::from((old.metadata()?.mode() & 0o777) | 0o600);
     let mut file = match rustix::fs::openat(&directory, ".", flags, mode) {
         Err(Errno::ACCESS) => return Err(cannot_rename("you may not create a file in its directory")),
@@ -179,21 +168,19 @@ fn write_beside(target: &Path, old: &File, version: u64, content: &[u8]) -> io::
         file.write_all(part)?;
     }
 
-    // Open the file again, for reading, through its link in `/proc/self/fd`.
     File::open(link_to(&file)).map_err(|why| match why.kind() {
         ErrorKind::NotFound => cannot_rename("a rename needs /proc"),
         _ => why,
     })
 }
 
-/// Fails with `EBUSY` if the old file has changed. All nodes store each part of a draft, so an attempt that cannot
-/// succeed should end early. If another file has replaced the old one, `old` keeps its version, but has no links.
+/// All nodes store each part of a draft, so an attempt that cannot succeed should end early. If another file has
+/// replaced the old one, `old` keeps its version, but has no links.
 fn check_unchanged(old: &File, version: u64) -> io::Result<()> {
     let is_unchanged = super::version(old)? == version && old.metadata()?.nlink() > 0;
     if is_unchanged { Ok(()) } else { Err(Errno::BUSY.into()) }
 }
 
-/// Gives the new file the owner, the extended attributes and the mode of the old one, whose metadata is `wanted`.
 fn copy_attributes(old: &File, wanted: &Metadata, new: &File) -> io::Result<()> {
     // The owner comes first, because its change removes capabilities and the set-user-ID bit.
     let created = new.metadata()?;
@@ -201,8 +188,7 @@ fn copy_attributes(old: &File, wanted: &Metadata, new: &File) -> io::Result<()> 
         explain_refusal("owner and group", fchown(new, Some(wanted.uid()), Some(wanted.gid())))?;
     }
 
-    // The new file may have inherited an ACL from its directory. Remove it unless the old file has one, and then copy
-    // the attributes that differ.
+    // The new file may have inherited an ACL from its directory.
     let saved = attributes(old)?;
     let inherited = attributes(new)?;
     for name in inherited.keys().filter(|name| !saved.contains_key(*name)) {
@@ -216,14 +202,13 @@ fn copy_attributes(old: &File, wanted: &Metadata, new: &File) -> io::Result<()> 
     if new.metadata()?.mode() != wanted.mode() {
         explain_refusal("mode", new.set_permissions(wanted.permissions()))?;
     }
-    // If the caller is not in the file's group, the kernel silently drops the set-group-ID bit. So check the result.
+    // If the caller is not in the file's group, the kernel silently drops the set-group-ID bit.
     if new.metadata()?.mode() != wanted.mode() {
         return explain_refusal("mode", Err(Errno::PERM.into()));
     }
     Ok(())
 }
 
-/// If the caller may not copy a property of the old file, turns that error into advice. `what` names the property.
 fn explain_refusal(what: &str, result: io::Result<()>) -> io::Result<()> {
     match result {
         // The kernel returns `EINVAL` for a user or group that has no id in the caller's user namespace.
@@ -259,7 +244,6 @@ fn set(file: &File, name: &str, value: &str) -> io::Result<()> {
     Ok(fsetxattr(file, name, value.as_bytes(), XattrFlags::empty())?)
 }
 
-/// The error for a file that a new file cannot replace.
 fn cannot_rename(why: &str) -> io::Error {
     io::Error::other(format!("{why}; update it without --rename"))
 }

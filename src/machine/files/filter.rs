@@ -1,5 +1,5 @@
-//! Runs the command of `keelfs update` as a filter: it gets the old content of a file on standard input, and prints the
-//! new content. This also finds out whether the command has read its input.
+//! Runs the command of `keelfs update` as a *filter*: it gets the old content of a file on standard input, and prints
+//! the new content.
 
 use keelfs_base::limits::STAGED_CONTENT_BYTES_MAX;
 use keelfs_base::text::{plain, printable, size};
@@ -14,14 +14,12 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Stdio};
 use std::time::UNIX_EPOCH;
 
-/// What a successful command has done.
 pub struct Filtered {
     pub output: Vec<u8>,
     /// Whether the command has read its standard input.
     pub has_read: bool,
 }
 
-/// Runs the command `words`. Fails unless it exits with 0, and prints at most `bytes_max` bytes.
 pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Filtered> {
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let failed = |what: String| io::Error::other(format!("`{}` {what}", printable(program.as_bytes())));
@@ -30,7 +28,6 @@ pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Fil
     let mut child = start(Command::new(program).args(arguments), input_file.try_clone()?)
         .map_err(|why| failed(format!("cannot be started: {}", plain(&why))))?;
 
-    // If the output is too large or cannot be read, the command must end before that error is returned.
     let read = read_content(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?, bytes_max);
     if read.is_err() {
         child.kill()?;
@@ -48,7 +45,6 @@ pub fn run(words: &[OsString], input: &[u8], bytes_max: usize) -> io::Result<Fil
     }
 }
 
-/// Read to the end, unless there are more than `bytes_max` bytes.
 pub fn read_content(source: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     source.take(bytes_max as u64 + 1).read_to_end(&mut content)?;
@@ -56,22 +52,19 @@ pub fn read_content(source: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> 
     Ok(content)
 }
 
-/// Fails, with advice, if a content is larger than `bytes_max`.
 pub fn check_size(bytes: u64, bytes_max: usize) -> io::Result<()> {
     if bytes <= bytes_max as u64 {
         return Ok(());
     }
-    // The advice names the next larger way to replace a file. A plain `keelfs update` has the limit
-    // `STAGED_CONTENT_BYTES_MAX`, and `--rename` has a higher one. Beyond that, the user must write a new file, give it
-    // the extended attribute `user.keelfs.replace-if`, and rename it over the old file.
+    // The advice names the next larger way to replace a file.
     let is_plain_update = bytes_max == STAGED_CONTENT_BYTES_MAX;
     let remedy = if is_plain_update { "--rename" } else { "the attribute replace-if" };
     let limit = size(bytes_max as u64);
     Err(io::Error::other(format!("its content is limited to {limit}; for a larger file, use {remedy}")))
 }
 
-/// Puts the input into a file in memory, whose access time is the epoch. A pipe would not do: a second thread would
-/// have to fill it, and would block if the command does not read all of its input.
+/// A pipe would not do: a second thread would have to fill it, and would block if the command does not read all of its
+/// input.
 fn in_memory(input: &[u8]) -> io::Result<File> {
     let file = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
     file.write_all_at(input, 0)?;
@@ -79,7 +72,6 @@ fn in_memory(input: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Starts the command with a pipe for its output. The command gets `SIGTERM` if this process dies first.
 fn start(command: &mut Command, input: File) -> io::Result<Child> {
     let end_with_parent = || Ok(set_parent_process_death_signal(Some(Signal::TERM))?);
     // SAFETY: the closure only makes a system call.

@@ -1,15 +1,9 @@
-//! Work on files through a mount, as any program could do it: with the caller's permissions, and without a certificate.
+//! `keelfs sync` and `keelfs update`, which work on files through a mount, as any program could: with the caller's
+//! permissions, and without a certificate.
 //!
-//! Two subcommands work this way: `keelfs sync`, in the module `sync`, and `keelfs update`, in `update` and all other
-//! modules here. For example, `keelfs update FILE -- sed s/a/b/` takes these steps:
-//!
-//! 1. It reads the file and its version.
-//! 2. The module `filter` runs `sed`.
-//! 3. The module `swap`, or `draft` with `--rename`, stores the output if the version is still the same.
-//!
-//! These steps read and set extended attributes of keelfs, such as `user.keelfs.cas`. If keelfs is not mounted, a local
-//! file system would simply store such an attribute, and the step would seem to succeed. So the code uses the alias
-//! `keelfs.cas`, without `user.`. A keelfs mount accepts that name, and other file systems refuse it.
+//! They read and set extended attributes such as `user.keelfs.cas`. If keelfs is not mounted, a local file system would
+//! simply store such an attribute, and the step would seem to succeed. So the code uses the short name `keelfs.cas`,
+//! which other file systems refuse.
 
 mod draft;
 mod filter;
@@ -37,13 +31,12 @@ fn check_on_keelfs(file: &File, path: &Path) -> io::Result<()> {
     if is_on_keelfs(file)? { Ok(()) } else { Err(not_on_keelfs(path)) }
 }
 
-/// Whether the path, which need not exist, is certainly in no mount of keelfs. `false` if the lookup fails or is slow.
+/// The path need not exist. `false` if the lookup fails or is slow.
 fn is_outside_mounts(path: &Path) -> bool {
     matches!(MountedPath::find(path, HINT_TIME), Ok(None))
 }
 
-/// The error for a path that is not on a keelfs mount. The user may have given a path of the tree, so the error
-/// suggests the local path for that, if there is one.
+/// The user may have given a path of the tree, so the error suggests the local path for that.
 fn not_on_keelfs(path: &Path) -> io::Error {
     let text = path.as_os_str().as_bytes();
     // In other subcommands, a leading colon marks a path of the tree, as in `:/app`.

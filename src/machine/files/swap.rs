@@ -1,14 +1,7 @@
 //! The compare-and-swap with which `keelfs update` stores the new content of a file, through a mount.
 //!
-//! A mount takes some extended attributes as commands. For example, setting `keelfs.cas` to `41`, a newline and a
-//! content replaces the content of the file, if the file still has the version 41.
-//!
-//! A swap has two halves. The preparation may take long, but changes nothing that others see: for example, it *stages*
-//! a large content, which means that it hands the content to the mount in parts. Then one last step makes the change,
-//! and fails if the file has changed since it was read.
-//!
-//! A signal must not end the update in the middle of a change, or the user would not learn the outcome. Because of the
-//! two halves, the update needs to block signals only for the short last step.
+//! The preparation may take long, but changes nothing that others see. Then one short last step makes the change, and
+//! fails if the file has changed since it was read. So the update needs to block signals only for that step.
 
 use super::draft::Draft;
 use crate::mounted_path::link_to;
@@ -20,25 +13,28 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// How much content fits into the value of one attribute. Each value begins with a line of parameters, such as the
-/// expected version, for which 128 bytes are reserved.
+/// Each value of an attribute begins with a line of parameters, for which 128 bytes are reserved.
 const PART_BYTES: usize = XATTR_VALUE_BYTES_MAX - 128;
 
 /// The last step of a prepared compare-and-swap.
 pub enum Swap {
-    /// Set this attribute, whose value has the expected version. The attribute is set by path, and not on the open
-    /// file. So if another file has taken the name, the version of that file is compared, and the step fails.
-    Attribute { name: &'static str, value: Vec<u8> },
+    /// The attribute is set by path, and not on the open file. So if another file has taken the name, the version of
+    /// that file is compared, and the step fails.
+    Attribute {
+        name: &'static str,
+        value: Vec<u8>,
+    },
     /// Give this new file its first name, which fails if another file has got that name meanwhile. With the name, the
     /// file may inherit the expiry of its directory, which is removed again if `is_permanent`.
-    Link { file: File, is_permanent: bool },
-    /// Rename a new file, the *draft*, over the old one, as `keelfs update --rename` does.
+    Link {
+        file: File,
+        is_permanent: bool,
+    },
     Rename(Draft),
 }
 
 impl Swap {
-    /// Prepares to replace the content of an existing file, if the file still has this version. `ttl_ns` is the new
-    /// time to live: 0 removes the expiry, and `None` keeps it.
+    /// A `ttl_ns` of 0 removes the expiry, and `None` keeps it.
     pub fn of_existing(file: &File, version: LogIndex, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Swap> {
         let condition = match ttl_ns {
             Some(ns) => format!("{} ttl={ns}ns", version.0),
@@ -48,7 +44,7 @@ impl Swap {
             return Ok(Swap::Attribute { name: "keelfs.cas", value: with_line(&condition, content) });
         }
 
-        // A larger content is staged in parts, under a random id. The last step names that id.
+        // A larger content is handed to the mount in parts, under a random id.
         let id = uuid::Uuid::new_v4().simple();
         for (number, part) in content.chunks(PART_BYTES).enumerate() {
             let offset = number * PART_BYTES;
@@ -59,8 +55,7 @@ impl Swap {
         Ok(Swap::Attribute { name: "keelfs.cas-staged", value })
     }
 
-    /// Prepares the creation of a missing file, by filling `file`, which has no name yet. `ttl_ns` is its time to live:
-    /// with 0 it never expires, and with `None` its directory decides.
+    /// `file` has no name yet. With a `ttl_ns` of 0 it never expires, and with `None` its directory decides.
     pub fn of_new(mut file: File, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Swap> {
         if let Some(ns) = ttl_ns.filter(|ns| *ns > 0) {
             let value = format!("{ns}ns");
@@ -72,7 +67,6 @@ impl Swap {
         Ok(Swap::Link { file, is_permanent: ttl_ns == Some(0) })
     }
 
-    /// Makes the change to the file at `path`.
     pub fn make(&mut self, path: &Path) -> io::Result<()> {
         match self {
             Swap::Rename(draft) => draft.rename(),
@@ -82,8 +76,7 @@ impl Swap {
                 // The change is made now. But the caller takes some errnos as proof that nothing has changed. So later
                 // errors are wrapped by `Error::other`, which hides their errno.
                 if *is_permanent {
-                    // The buffer is empty, because only the existence of the attribute matters. Only `ENODATA` proves
-                    // that the file has inherited no expiry.
+                    // Only `ENODATA` proves that the file has inherited no expiry.
                     let may_expire = fgetxattr(&*file, "keelfs.ttl", &mut [0_u8; 0]).err() != Some(Errno::NODATA);
                     if may_expire {
                         fsetxattr(&*file, "keelfs.ttl", b"0", XattrFlags::empty()).map_err(io::Error::other)?;

@@ -14,8 +14,7 @@ pub fn sync(path: &Path) -> ExitResult {
     let action = format!("cannot sync {}", printable(path.as_os_str().as_bytes()));
     let failed = |why| explain(why, path, &action);
 
-    // `fsync` needs an open file. The user may be allowed to write the file but not to read it, so both ways are tried.
-    // If both fail, the first error is reported.
+    // The user may be allowed to write the file but not to read it.
     let opened = open(path, File::options().read(true));
     let file = opened.or_else(|why| open(path, File::options().write(true)).or(Err(why))).map_err(failed)?;
     // If keelfs is not mounted, the caller's files have gone to the local disk, and a success would hide that.
@@ -23,7 +22,6 @@ pub fn sync(path: &Path) -> ExitResult {
     file.sync_all().map_err(failed)
 }
 
-/// The error for a path that could not be opened or synced. `action` begins the message.
 fn explain(why: io::Error, path: &Path, action: &str) -> ExitError {
     if why.kind() == io::ErrorKind::NotFound && is_outside_mounts(path) {
         return ExitError::failed(format!("{action}: {}", not_on_keelfs(path)));
@@ -32,11 +30,9 @@ fn explain(why: io::Error, path: &Path, action: &str) -> ExitError {
     ExitError::new(exit, format!("{action}: {}; {advice}", plain(&why)))
 }
 
-/// The exit code and the advice for a failed sync.
 fn advice(why: &io::Error) -> (Exit, &'static str) {
     let may_be_lost = "changes may be lost, so keep their originals, and see `keelfs status`";
     match why.raw_os_error() {
-        // The file cannot be opened or synced because of its permissions or its type.
         Some(libc::EACCES | libc::EINVAL | libc::ENXIO) => {
             (Exit::Failed, "name a regular file or a directory on the same mount that you may read")
         }

@@ -1,14 +1,9 @@
-//! `keelfs update`, which changes a file with a *filter*: a command that reads the old content and prints the new one.
-//! Each *attempt* reads the file, runs the command, and stores the output by a compare-and-swap.
-//!
-//! For example, two machines run `keelfs update` on one file, and both read version 41. The first swap succeeds. The
-//! second fails with `EBUSY`, so that process pauses for a random time, reads the new content, and runs its command
-//! again. No update is lost, and no lock is needed.
+//! `keelfs update`, which changes a file with a filter. Each *attempt* reads the file, runs the command, and stores the
+//! output by a compare-and-swap. After a conflict, the next attempt reads the new content, so no update is lost, and no
+//! lock is needed.
 //!
 //! Only the last step of an attempt changes anything, and signals are blocked during that step. So if a signal ends
 //! this process, keelfs has not changed the file.
-//!
-//! With `--rename`, the output goes into a new file, the *draft*, which the last step renames over the old file.
 
 use super::draft::{self, Draft};
 use super::filter::Filtered;
@@ -31,15 +26,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// The pause between attempts is random, up to a limit: the duration of an attempt times the number of attempts so far.
-/// That number counts only up to this maximum.
+/// The pause grows with the number of attempts only up to this number.
 const PAUSE_TRIES_MAX: u32 = 8;
-/// No pause is longer than this.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// If an attempt with a draft meets a conflict, all nodes have stored the draft in vain. To make that rarer, the limit
 /// of the pause is raised by this multiple of the time that a draft takes.
 const DRAFT_WEIGHT: u32 = 2;
-/// The mode of a new file before the umask, as for a shell's `>`.
+/// Before the umask, as for a shell's `>`.
 const NEW_MODE: u32 = 0o666;
 const FILTER_ADVICE: &str = "The command must be a filter, which reads standard input and prints the new content, \
     such as `sed s/a/b/` or `sed d`. Many programs need `-` in place of the file's name, as in `ruff format -`";
@@ -48,33 +41,29 @@ const EDIT_ADVICE: &str =
 const NO_INPUT_RESULT: &str =
     "is empty; a program such as jq prints nothing for an empty input, so give the file a first content, such as {}";
 
-/// One run of `keelfs update`.
 pub struct Update {
     pub path: PathBuf,
     pub command: Vec<OsString>,
-    /// The new time to live of the file. `None` keeps the expiry, and 0 removes it.
+    /// `None` keeps the expiry, and 0 removes it.
     pub ttl_ns: Option<u64>,
     /// A missing file counts as empty.
     pub may_create: bool,
-    /// A new file replaces the old one by a rename, so the name gets a new inode.
     pub renames: bool,
     /// No attempt begins after this time.
     pub timeout: Duration,
-    /// The command need not read its input.
     pub ignores_input: bool,
 }
 
-/// Why an attempt has not succeeded. Only the first two variants lead to another attempt.
+/// Only the first two variants lead to another attempt.
 enum AttemptError {
-    /// The file has changed since it was read.
     Conflict,
     /// The mount has no memory for a large content just now.
     NoMemory,
-    /// The command has not acted as a filter, for this reason, so its output is not taken.
+    /// The command has not acted as a filter.
     NoFilter(&'static str),
-    /// An error after which keelfs has certainly not changed the file.
+    /// keelfs has certainly not changed the file.
     Unchanged(io::Error),
-    /// An error after which the update may or may not have been made.
+    /// The update may or may not have been made.
     Unknown(io::Error),
 }
 
@@ -89,21 +78,19 @@ impl From<io::Error> for AttemptError {
 }
 
 impl Update {
-    /// Makes the update, and returns the number of attempts. If the file was or may have been changed, signals stay
-    /// blocked afterwards, so that no signal ends the process before it has reported the outcome.
+    /// Returns the number of attempts. If the file was or may have been changed, signals stay blocked afterwards, so
+    /// that no signal ends the process before it has reported the outcome.
     pub fn run(&self) -> ExitResult<u32> {
         self.check_mount_answers()?;
         let began = Instant::now();
         let mut tries = 0_u32;
-        // The longest time that any attempt has spent on a draft. The latest attempt alone would not show how long a
-        // draft takes, because it may have met its conflict early.
+        // The longest time that any attempt has spent on a draft. The latest attempt may have met its conflict early.
         let mut draft_time = Duration::ZERO;
         loop {
             let attempt_began = Instant::now();
             tries = tries.saturating_add(1);
             let mut draft_began = None;
             let prepared = self.prepare(&mut draft_began);
-            // Only errors that allow another attempt get past this `match`. They are reported if the time is up.
             let (exit, why) = match prepared.and_then(|swap| self.swap_without_signals(swap)) {
                 Ok(()) => return Ok(tries),
                 Err(AttemptError::Conflict) => {
@@ -166,15 +153,14 @@ impl Update {
             return Ok(Swap::Rename(Draft::new(&self.path, &file, expected, self.ttl_ns, &new)?));
         }
         match Swap::of_existing(&file, LogIndex(expected), self.ttl_ns, &new) {
-            // A large content is handed to the mount in advance, and the mount returns `EBUSY` if it has no memory for
-            // it. This `EBUSY` cannot mean a conflict, because only the last step compares the version.
+            // This `EBUSY` cannot mean a conflict, because only the last step compares the version.
             Err(why) if why.kind() == ErrorKind::ResourceBusy => Err(AttemptError::NoMemory),
             prepared => Ok(prepared?),
         }
     }
 
-    /// Fails if the caller may not write the file, so that the command does not run in vain. Other errors are left to
-    /// the swap, such as that for a file that has just been removed.
+    /// Keeps the command from running in vain. Other errors are left to the swap, such as that for a file that has just
+    /// been removed.
     fn check_writable(&self) -> io::Result<()> {
         match accessat(CWD, &self.path, Access::WRITE_OK, AtFlags::EACCESS).map_err(io::Error::from) {
             Err(why) if matches!(why.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied) => Err(why),
@@ -182,7 +168,6 @@ impl Update {
         }
     }
 
-    /// Prepares the creation of a missing file. The command gets an empty input.
     fn prepare_new(&self) -> Result<Swap, AttemptError> {
         if self.path.is_symlink() && !self.path.exists() {
             return Err(refused("it is a symbolic link to a missing file; name that file"));
@@ -211,7 +196,6 @@ impl Update {
         if self.renames { draft::CONTENT_BYTES_MAX } else { STAGED_CONTENT_BYTES_MAX }
     }
 
-    /// Runs the command on the old content, and returns the new content.
     fn filter(&self, old: &[u8]) -> Result<Vec<u8>, AttemptError> {
         let Filtered { output, has_read } = filter::run(&self.command, old, self.bytes_max())?;
         if !has_read && output.is_empty() {
@@ -231,7 +215,6 @@ impl Update {
         Ok(output)
     }
 
-    /// Makes the last step with all signals blocked, and unblocks them only if the file is certainly unchanged.
     fn swap_without_signals(&self, swap: Swap) -> Result<(), AttemptError> {
         mask_signals(libc::SIG_BLOCK)?;
         let swapped = self.swap(swap);
@@ -242,8 +225,7 @@ impl Update {
     }
 
     fn swap(&self, mut swap: Swap) -> Result<(), AttemptError> {
-        // A draft needs a temporary name before it can be renamed. That does not touch the old file, so an error here
-        // never leaves the outcome unknown.
+        // The link does not touch the old file, so an error here never leaves the outcome unknown.
         if let Swap::Rename(draft) = &mut swap {
             draft.link()?;
         }
@@ -254,8 +236,7 @@ impl Update {
 
         // Only the errors that are listed here prove that nothing has changed.
         Err(match why.raw_os_error() {
-            // `Swap::Link` names a new file through the file's path in `/proc/self/fd`. Here `ENOENT` means that this
-            // path or the file's directory is missing, so another attempt cannot help.
+            // The file's path in `/proc/self/fd` or its directory is missing, so another attempt cannot help.
             Some(libc::ENOENT) if matches!(swap, Swap::Link { .. }) => AttemptError::Unchanged(why),
             Some(libc::EPERM) if matches!(swap, Swap::Rename(_)) => {
                 refused("you may not replace it, or cannot see its owner or attributes; update it without --rename")
@@ -275,8 +256,7 @@ impl Update {
     }
 
     /// Programs that watch a file with inotify expect `IN_CLOSE_WRITE` after a change of its content. But to the
-    /// kernel, a swap only sets an attribute or a name. So this opens the file for writing, and closes it, to cause
-    /// that event.
+    /// kernel, a swap only sets an attribute or a name.
     ///
     /// The exception is an executable file after a rename. Nobody could start that file while it is open for writing,
     /// and the rename has at least caused `IN_MOVED_TO`.
@@ -287,7 +267,6 @@ impl Update {
         }
     }
 
-    /// The error for [`AttemptError::Unchanged`].
     fn unchanged(&self, why: &io::Error) -> ExitError {
         let (exit, why) = match why.raw_os_error() {
             Some(libc::ENOENT) if is_outside_mounts(&self.path) => {
@@ -310,12 +289,11 @@ impl Update {
             ),
             _ => (Exit::Failed, plain(why)),
         };
-        // The message of `not_on_keelfs` may end in "did you mean PATH?", to which nothing is appended.
+        // The message of `not_on_keelfs` may end in "did you mean PATH?".
         let ends_with_question = why.ends_with('?');
         self.error(exit, &if ends_with_question { why } else { format!("{why}; keelfs has changed nothing") })
     }
 
-    /// Whether the file is on a read-only mount, or in a snapshot.
     fn is_read_only(&self) -> bool {
         let directory = directory_of(&self.path);
         let is_in_snapshot = |path: PathBuf| path.iter().any(|name| name == ".snapshots");
@@ -323,7 +301,6 @@ impl Update {
             || self.path.canonicalize().or_else(|_| directory.canonicalize()).is_ok_and(is_in_snapshot)
     }
 
-    /// The error for [`AttemptError::Unknown`].
     fn unknown(&self, why: &io::Error) -> ExitError {
         let advice = "it is unknown whether the update was made, so read the file before you repeat it";
         self.error(Exit::Unavailable, &format!("{}; {advice}", plain(why)))
@@ -338,8 +315,8 @@ fn refused(why: &str) -> AttemptError {
     AttemptError::Unchanged(io::Error::other(why))
 }
 
-/// The pause before the next attempt. It is random, because competing updates that paused equally long would conflict
-/// again. It scales with the duration of an attempt, which is about the same for the competitors.
+/// The pause is random, because competing updates that paused equally long would conflict again. It scales with the
+/// duration of an attempt, which is about the same for the competitors.
 fn random_pause(attempt_time: Duration, tries: u32, draft_time: Duration) -> Duration {
     let longest = (attempt_time * tries.min(PAUSE_TRIES_MAX) + draft_time * DRAFT_WEIGHT).min(PAUSE_MAX);
     let (random, ..) = uuid::Uuid::new_v4().as_fields();

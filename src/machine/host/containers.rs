@@ -1,7 +1,6 @@
 //! What `keelfs setup --containers` does to prepare a machine for containers.
 //!
-//! It adds the mount option `restart`, unless the administrator has chosen `norestart`. And it creates the file
-//! [`LIST`], which names the units that use the mount, such as `docker.service`. These *listed* units start after the
+//! The file [`LIST`] names the units that use the mount, such as `docker.service`. These *listed* units start after the
 //! mount, and stop before it.
 
 use crate::error::{Context, ExitResult};
@@ -11,9 +10,8 @@ use std::path::Path;
 
 /// The mount option with which a lost lock or change looks like something that programs already cope with: a crash.
 pub(crate) const OPTION: &str = "restart";
-/// The shell command that prepares a machine for containers, if the machine is already set up.
 pub(crate) const PREPARING_COMMAND: &str = "keelfs setup --containers && keelfs remount";
-/// The file with the listed units. It exists only on a machine that was prepared for containers.
+/// Exists only on a machine that was prepared for containers.
 pub(crate) const LIST: &str = "/etc/keelfs/containers";
 const DEFAULT_LIST: &str = "\
 # These units start after the mount of keelfs, and stop before it. They need not be installed.
@@ -31,14 +29,12 @@ snap.docker.dockerd.service
 const UNIT_TYPES: &str = ".automount .device .mount .path .scope .service .slice .socket .swap .target .timer";
 
 // keelfs may kill or stop a listed service in order to restart it on a new mount. The services in these three groups
-// (container engines, logins, and keelfs itself) are exempt: listing one of them only orders its start and stop around
-// the mount.
+// are exempt: listing one only orders its start and stop around the mount.
 const ENGINES: &str = "containerd cri-docker crio docker k0scontroller k0sworker k3s k3s-agent kubelet podman \
                        podman-restart rke2-agent rke2-server snap.docker.dockerd";
 const LOGINS: &str = "console-getty container-getty dropbear getty serial-getty ssh sshd user user-runtime-dir";
 const KEELFS: &str = "keelfs keelfs-remount keelfs-shutdown";
 
-/// Whether this service is an engine, holds logins, or is a part of keelfs.
 pub(crate) fn must_keep_running(service: &str) -> bool {
     let name = service.trim_end_matches(".service");
     // An instance such as `getty@tty1` counts as `getty`.
@@ -51,7 +47,6 @@ pub(crate) fn are_chosen() -> bool {
     Path::new(LIST).exists()
 }
 
-/// The advice to prepare this machine for containers. `None`: it is prepared, or has no engine.
 pub fn hint() -> Option<String> {
     if are_chosen() {
         return None;
@@ -60,13 +55,13 @@ pub fn hint() -> Option<String> {
     Some(format!("{engine} is installed: before containers use the mount, run `{PREPARING_COMMAND}`"))
 }
 
-/// The options for containers that these comma-separated options lack. The administrator's own choice stays.
+/// The administrator's own choice stays.
 pub(crate) fn missing_outage_options(options: &str) -> Vec<&'static str> {
     let is_decided = keelfs_fuse::split(options).iter().any(|option| option == OPTION || option == "norestart");
     if is_decided { Vec::new() } else { vec![OPTION] }
 }
 
-/// Creates [`LIST`] with the default units, unless it exists: the administrator may have edited it.
+/// An existing list stays: the administrator may have edited it.
 pub fn choose() -> ExitResult {
     if are_chosen() {
         return Ok(());
@@ -74,7 +69,6 @@ pub fn choose() -> ExitResult {
     durable::replace(Path::new(LIST), DEFAULT_LIST.as_bytes(), 0o644).context(|| format!("cannot write {LIST}"))
 }
 
-/// The listed units.
 pub(crate) fn units() -> Vec<String> {
     parse(&String::from_utf8_lossy(&std::fs::read(LIST).unwrap_or_default()))
 }
@@ -85,7 +79,7 @@ pub(crate) fn added_units() -> Vec<String> {
     units().into_iter().filter(|unit| !defaults.contains(unit)).collect()
 }
 
-/// The units in the text of a list. As for `systemctl`, a name that does not end in a type of unit is a service.
+/// As for `systemctl`, a name that does not end in a type of unit is a service.
 fn parse(text: &str) -> Vec<String> {
     let names = text.lines().filter_map(|line| line.split('#').next()).flat_map(str::split_whitespace);
     let has_type = |name: &str| UNIT_TYPES.split(' ').any(|suffix| name.ends_with(suffix));

@@ -1,10 +1,7 @@
 //! Lists, starts and stops the containers of Docker and Podman, through their command lines.
 //!
-//! keelfs needs this when a mount was lost or replaced: the containers with volumes in that mount must be restarted.
-//!
 //! The kernel shows which containers run (see `workloads`). But only the engine knows why a container does not run, can
-//! start it, and can stop it for good. For example, `docker container inspect` shows that a start has failed because a
-//! volume was missing. This module turns such output into a [`Container`], which has the same meaning for both engines.
+//! start it, and can stop it for good.
 
 use super::workloads::namespace_of;
 use super::{manager, units};
@@ -20,23 +17,19 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 const DOCKER_UNITS: [&str; 2] = ["docker.service", "snap.docker.dockerd.service"];
-/// The local Docker. It is named explicitly, because the settings of root may name the Docker of another machine.
+/// Named explicitly, because the settings of root may name the Docker of another machine.
 const DOCKER_SOCKET: &str = "unix:///var/run/docker.sock";
 /// One of these exists once Podman has run as root. Only the second outlasts a boot.
 const PODMAN_STATE: [&str; 2] = ["/run/libpod", "/var/lib/containers/storage/libpod"];
-/// How long a stop may take. The engine kills a container after the container's own limit, usually far sooner.
+/// The engine kills a container after the container's own limit, usually far sooner.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const START_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// How long [`Container::stops_since`] waits for further events. If a user has stopped a container at the same time as
-/// keelfs, Docker may log the user's stop a moment later.
+/// If a user has stopped a container at the same time as keelfs, Docker may log the user's stop a moment later.
 const EVENT_DELAY: Duration = Duration::from_secs(1);
-/// If a container has this label with the value `false`, a mount neither ends nor starts the container.
 const RESTART_LABEL: &str = "keelfs.restart";
-/// The namespaces that a container can share with another one: each with its name in `/proc/PID/ns`, and the name of
-/// its setting in the output of `inspect`.
+/// The namespaces that containers can share: the name in `/proc/PID/ns`, and the setting in the output of `inspect`.
 const NAMESPACES: [(&str, &str); 3] = [("net", "NetworkMode"), ("pid", "PidMode"), ("ipc", "IpcMode")];
 const SWARM_LABEL: &str = "com.docker.swarm.service.name";
-/// The labels of containers that Swarm, Kubernetes or Nomad supervise.
 const SUPERVISOR_LABELS: [&str; 3] = [SWARM_LABEL, "io.kubernetes.pod.uid", "com.hashicorp.nomad.alloc_id"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -45,7 +38,7 @@ pub enum Engine {
     Podman,
 }
 
-/// What an engine says about one container.
+/// What an engine says about one container, with the same meaning for both engines.
 #[derive(Clone, Debug)]
 pub struct Container {
     pub engine: Engine,
@@ -53,7 +46,7 @@ pub struct Container {
     pub name: String,
     /// `running`, `paused`, `exited` and so on.
     pub status: String,
-    /// The first process of the container. The engines report 0 if the container does not run.
+    /// 0 if the container does not run.
     pub pid: u32,
     pub exit_code: i64,
     /// The last start has failed. Podman 4.3 does not report that.
@@ -67,8 +60,8 @@ pub struct Container {
     pub has_restart_policy: bool,
     /// The container was started with `--rm`.
     pub is_deleted_by_stop: bool,
-    /// The container has a named volume, which other containers may share, or a namespace of another container. Either
-    /// way, it may be able to start properly only after those containers have been stopped or restarted too.
+    /// The container has a named volume, or a namespace of another container. So it may be able to start properly only
+    /// after other containers have been stopped or restarted too.
     pub needs_others: bool,
     /// The label `keelfs.restart=false` forbids a mount to end or start the container.
     pub is_exempt: bool,
@@ -77,10 +70,8 @@ pub struct Container {
     pub swarm_service: Option<String>,
     /// The systemd unit that creates the container at each start, such as one that Podman's Quadlet has generated.
     pub unit: Option<String>,
-    /// The time of the last start, as the engine prints it. The text begins with the year, so times are compared as
-    /// text.
+    /// As the engine prints it. The text begins with the year, so times are compared as text.
     started_at: String,
-    /// The namespaces of other containers that this one uses.
     joined: Vec<JoinedNamespace>,
     /// The paths of the host that the container mounts.
     sources: Vec<PathBuf>,
@@ -89,7 +80,6 @@ pub struct Container {
 /// A namespace that a container shares with the container that owns it.
 #[derive(Clone, Debug)]
 struct JoinedNamespace {
-    /// The name in `/proc/PID/ns`, such as `net`.
     kind: &'static str,
     /// The id or the name of the owner.
     owner: String,
@@ -98,7 +88,7 @@ struct JoinedNamespace {
 impl Engine {
     pub const ALL: [Engine; 2] = [Engine::Docker, Engine::Podman];
 
-    /// All containers, also those that do not run. `None`: the engine does not run.
+    /// `None`: the engine does not run.
     pub fn containers(self) -> ExitResult<Option<Vec<Container>>> {
         if !self.runs()? {
             return Ok(None);
@@ -115,8 +105,7 @@ impl Engine {
         let all: Vec<Value> = serde_json::from_str(&text).unwrap_or_default();
         let found: Vec<Container> = all.iter().map(|details| self.container(details)).collect();
 
-        // `inspect` also fails if a container was deleted meanwhile, and then shows the others. So a missing container
-        // is an error only if it still exists.
+        // `inspect` also fails if a container was deleted meanwhile, and then shows the others.
         let missing: Vec<&str> = ids.lines().filter(|id| found.iter().all(|container| container.id != *id)).collect();
         if !missing.is_empty() && list()?.lines().any(|id| missing.contains(&id)) {
             return Err(failure.unwrap_or_else(|| ExitError::failed(format!("cannot read the containers of {self:?}"))));
@@ -124,8 +113,7 @@ impl Engine {
         Ok(Some(found))
     }
 
-    /// Whether the engine can be asked. For Docker, systemd is asked first: a request to Docker's socket would start a
-    /// Docker that was stopped on purpose.
+    /// For Docker, systemd is asked: a request to Docker's socket would start a Docker that was stopped on purpose.
     fn runs(self) -> ExitResult<bool> {
         match self {
             Engine::Docker if !manager::has_systemd() => Ok(false),
@@ -139,7 +127,6 @@ impl Engine {
         }
     }
 
-    /// Interprets the output of `container inspect` for one container.
     fn container(self, details: &Value) -> Container {
         let state = &details["State"];
         let settings = &details["HostConfig"];
@@ -148,8 +135,8 @@ impl Engine {
         let sources: Vec<String> = mounts.clone().map(|mount| text(&mount["Source"])).collect();
         let joined = joined_namespaces(settings);
 
-        // Only the text of the error says why the last start has failed. The source `/` is skipped, because it would
-        // match any path in that text.
+        // Only the text of the error says why the last start has failed. The source `/` would match any path in that
+        // text.
         let error = text(&state["Error"]);
         let has_error = !error.is_empty();
         let names_volume = sources.iter().any(|source| source.len() > "/".len() && error.contains(source));
@@ -182,10 +169,9 @@ impl Engine {
             is_exempt: label(RESTART_LABEL).is_some_and(|value| value.eq_ignore_ascii_case("false")),
             is_supervised: SUPERVISOR_LABELS.into_iter().any(|name| label(name).is_some()),
             swarm_service: label(SWARM_LABEL),
-            // The label alone does not show that a unit creates the container, so there are two more conditions:
-            // * The name is not `podman-compose@…`, which podman-compose sets although no such unit exists.
-            // * The container is of a kind that Quadlet creates: it is deleted by its stop, or it has a restart policy,
-            //   as those of a pod from a `.kube` file do.
+            // The label alone does not show that a unit creates the container. podman-compose sets `podman-compose@…`
+            // although no such unit exists. And a container of Quadlet is deleted by its stop, or has a restart policy,
+            // as those of a pod from a `.kube` file do.
             unit: label("PODMAN_SYSTEMD_UNIT")
                 .filter(|unit| !unit.starts_with("podman-compose@"))
                 .filter(|_| is_deleted_by_stop || has_restart_policy),
@@ -195,7 +181,6 @@ impl Engine {
         }
     }
 
-    /// Runs the engine's program with these arguments, and returns its output.
     pub(super) fn ask(self, arguments: &[&str]) -> ExitResult<String> {
         programs::run(self.command().args(arguments), ANSWER_TIMEOUT)
     }
@@ -211,19 +196,17 @@ impl Engine {
         let mut command = Command::new(programs::find(self.program()).unwrap_or_else(|| self.program().into()));
         command.env("PATH", programs::search_path());
         command.env("DOCKER_HOST", DOCKER_SOCKET).env_remove("DOCKER_CONTEXT");
-        // This variable tells Podman that it runs in a systemd service. Podman would then leave the process that
-        // monitors the container in keelfs's service, and that process would be killed when the service stops.
+        // With this variable, Podman would leave the process that monitors the container in keelfs's service, where it
+        // is killed when the service stops.
         command.env_remove("INVOCATION_ID");
         command
     }
 }
 
-/// The string in a JSON value. Empty for any other value.
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// The namespaces whose setting in a container's `HostConfig` has the form `container:OWNER`.
 fn joined_namespaces(settings: &Value) -> Vec<JoinedNamespace> {
     let mut joined = Vec::new();
     for (kind, setting) in NAMESPACES {
@@ -234,11 +217,9 @@ fn joined_namespaces(settings: &Value) -> Vec<JoinedNamespace> {
     joined
 }
 
-/// Whether the policy of an exited Podman container asks for a restart, and no user has stopped the container.
 fn is_restart_due(details: &Value) -> bool {
-    // A restart counts as due only in Podman 5, where a missing `StoppedByUser` means "no". Old releases never report
-    // that field, so a user may have stopped the container. Podman 5 is recognized because it gives the stop signal by
-    // name, not by number.
+    // Only in Podman 5 does a missing `StoppedByUser` mean "no": old releases never report that field. Podman 5 is
+    // recognized because it gives the stop signal by name, not by number.
     let tells_of_stops = details["Config"]["StopSignal"].is_string();
     let policy = &details["HostConfig"]["RestartPolicy"];
     // A maximum of 0 means that there is no limit.
@@ -257,60 +238,52 @@ impl Container {
         self.status == "running" || self.status == "paused"
     }
 
-    /// Whether the container mounts a path of the host at or below this mount point.
     pub fn has_source_in(&self, point: &Path) -> bool {
         self.sources.iter().any(|source| source.starts_with(point))
     }
 
-    /// Whether this container uses a namespace of the other one.
     pub fn joins(&self, other: &Container) -> bool {
         self.namespaces_from(other).next().is_some()
     }
 
-    /// Whether this container is left with a former namespace of the other one. That happens if the other container is
-    /// restarted, and so gets new namespaces, while this one keeps running.
+    /// Whether this container is left with a former namespace of the other one, which has been restarted.
     pub fn is_left_by(&self, other: &Container) -> bool {
         let of_both = |kind| namespace_of(self.pid, kind).zip(namespace_of(other.pid, kind));
         let differs = self.namespaces_from(other).filter_map(of_both).any(|(own, others)| own != others);
-        // The namespaces also differ if a program has left its namespace by itself, which a restart would not mend. So
-        // the difference counts only if the other container has started later than this one.
+        // The namespaces also differ if a program has left its namespace by itself, which a restart would not mend.
         differs && other.started_at > self.started_at
     }
 
-    /// The kinds of the namespaces that this container has joined from the other one.
     fn namespaces_from(&self, other: &Container) -> impl Iterator<Item = &'static str> {
         let from_other = self.joined.iter().filter(|joined| joined.owner == other.id || joined.owner == other.name);
         from_other.map(|joined| joined.kind)
     }
 
-    /// The key by which to sort containers for starting them. Those that join namespaces come last. Otherwise the order
-    /// of their last starts is kept, because a container may need one that has started earlier.
+    /// Containers that join namespaces come last. Otherwise the order of their last starts is kept, because a container
+    /// may need one that has started earlier.
     pub fn start_order(&self) -> impl Ord + use<> {
         (!self.joined.is_empty(), self.started_at.clone())
     }
 
-    /// A command for a message, such as `docker start web`. The engines allow only names that need no quotes.
+    /// For a message. The engines allow only names that need no quotes.
     pub fn command_line(&self, verb: &str) -> String {
         format!("{} {verb} {}", self.engine.program(), self.name)
     }
 
     pub fn start(&self) -> ExitResult {
         let mut command = self.engine.command();
-        // A mount's process is protected from the OOM killer. A container of Podman is a descendant of this process,
-        // and must not inherit that protection.
+        // A container of Podman is a descendant of this process.
         oom::unprotect(&mut command);
         programs::run(command.args(["start", &self.id]), START_TIMEOUT).map(drop)
     }
 
-    /// Stops the container in an orderly way, with its own stop signal and time limit.
     pub fn stop(&self) -> ExitResult {
         programs::run(self.engine.command().args(["stop", &self.id]), STOP_TIMEOUT).map(drop)
     }
 
     pub fn kill(&self) -> ExitResult {
         self.engine.ask(&["kill", &self.id])?;
-        // Podman returns before the container has ended, so wait for that. The wait fails if a container with `--rm` is
-        // gone already.
+        // Podman returns before the container has ended. The wait fails if a container with `--rm` is gone already.
         let _ = self.engine.ask(&["wait", &self.id]);
         Ok(())
     }
@@ -318,8 +291,7 @@ impl Container {
     /// How many runs of `docker stop` on this container have ended since `time`; 0 for Podman.
     ///
     /// A user may stop a container while keelfs ends it, and keelfs must then not start it again. The container's state
-    /// does not show the user's stop. But Docker logs an event for each stop, so the caller can compare this count with
-    /// the number of its own stops.
+    /// does not show the user's stop, so the caller compares this count with the number of its own stops.
     pub fn stops_since(&self, time: SystemTime) -> usize {
         if self.engine != Engine::Docker {
             return 0;
@@ -340,8 +312,7 @@ impl fmt::Display for Container {
     }
 }
 
-/// Calls `stop` for each item in a thread of its own, and returns the results in order. A stop waits for its container,
-/// and should not delay the other stops.
+/// Returns the results in order. A stop waits for its container, and should not delay the other stops.
 pub fn in_parallel<T: Sync, R: Send>(items: &[T], stop: impl Fn(&T) -> R + Sync) -> Vec<R> {
     std::thread::scope(|scope| {
         let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| stop(item))).collect();

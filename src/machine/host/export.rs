@@ -11,7 +11,6 @@ pub const TLS_OPTION: &str = "tls=";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
     pub nodes: NodeList,
-    /// From the root of the tree.
     pub path: String,
 }
 

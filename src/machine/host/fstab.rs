@@ -11,13 +11,12 @@ pub(crate) const FSTAB: &str = "/etc/fstab";
 /// A line with the type `fuse` names keelfs by this prefix of its source, as in `keelfs#keel1:/`.
 pub const TYPE_PREFIX: &str = "keelfs#";
 
-/// One line of fstab(5), with its fields unescaped.
+/// The fields are unescaped.
 #[derive(Clone, Debug)]
 pub struct FstabLine {
     pub source: PathBuf,
     pub target: PathBuf,
     fs_type: String,
-    /// Separated by commas.
     pub options: String,
 }
 
@@ -36,7 +35,6 @@ impl FstabLine {
         })
     }
 
-    /// Whether the line has this option, with or without a value.
     pub fn has(&self, name: &str) -> bool {
         self.options.split(',').any(|option| option.split('=').next() == Some(name))
     }
@@ -45,12 +43,10 @@ impl FstabLine {
         self.has("bind") || self.has("rbind")
     }
 
-    /// The nodes and the directory of the tree that a line of keelfs names as its source.
     pub fn export(&self) -> Result<Export, String> {
         self.source.to_string_lossy().trim_start_matches(TYPE_PREFIX).parse()
     }
 
-    /// Whether this is a line of keelfs that names at least one of these nodes.
     pub fn names_any(&self, nodes: &NodeList) -> bool {
         let named = self.export().map(|export| export.nodes.0).unwrap_or_default();
         self.is_keelfs() && named.iter().any(|node| nodes.0.contains(node))
@@ -61,27 +57,26 @@ impl FstabLine {
     }
 }
 
-/// The lines that show the tree, with the bind mounts last. This function compares the paths in the lines, but does not
-/// access them, because a mount there may be dead or wait for its cluster.
+/// The bind mounts come last. The paths in the lines are not accessed, because a mount there may be dead or wait for
+/// its cluster.
 pub fn lines() -> Vec<FstabLine> {
     let text = std::fs::read(FSTAB).unwrap_or_default();
     let mount_of_node = settings::path_of_package("mount");
     select(&String::from_utf8_lossy(&text), mount_of_node)
 }
 
-/// If `keelfs setup` has made this machine a client of a cluster, the lines that mount that cluster.
+/// The lines that mount the cluster of which `keelfs setup` has made this machine a client.
 pub(crate) fn lines_of_client() -> Vec<FstabLine> {
     let Some(nodes) = nodes_of_client() else { return Vec::new() };
     lines().into_iter().filter(|line| line.names_any(&nodes)).collect()
 }
 
-/// The nodes that `keelfs setup` has listed. `None`: this machine is not a client.
+/// `None`: this machine is not a client.
 pub(crate) fn nodes_of_client() -> Option<NodeList> {
     std::fs::read_to_string(NODES).ok()?.trim().parse().ok()
 }
 
-/// Picks [`lines`] from the text of fstab. If this machine runs a node that mounts the tree, `mount_of_node` is that
-/// mount point. The node needs no line in fstab for its mount, but bind mounts in fstab may have their source there.
+/// The node needs no line in fstab for its mount, but bind mounts in fstab may have their source there.
 fn select(text: &str, mount_of_node: Option<PathBuf>) -> Vec<FstabLine> {
     let (mut binds, mut mounts): (Vec<_>, Vec<_>) =
         text.lines().filter_map(FstabLine::parse).partition(FstabLine::is_bind);

@@ -18,18 +18,15 @@ pub fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
-/// Whether systemd runs, and the service of the node is installed: by the package, or by hand below `/etc`.
 pub(crate) fn has_node_unit() -> bool {
     has_systemd() && [SERVICE, "/etc/systemd/system/keelfs.service"].iter().any(|unit| Path::new(unit).exists())
 }
 
-/// Makes systemd read `/etc/fstab` again, and run its generators, the programs that create units. The generator of
-/// keelfs orders units around the mounts.
 pub fn reload() -> ExitResult {
     programs::run(Command::new("systemctl").arg("daemon-reload"), RELOAD_TIMEOUT).map(drop)
 }
 
-/// Disables the service of a node that has left its cluster, because its start at the next boot would fail.
+/// For a node that has left its cluster, whose start at the next boot would fail.
 pub fn disable_node() -> ExitResult {
     if !has_node_unit() {
         return Ok(());
@@ -37,12 +34,11 @@ pub fn disable_node() -> ExitResult {
     run("systemctl", &["--quiet", "disable", NODE_UNIT]).map(drop)
 }
 
-/// Starts a timer now, and at each boot. `systemctl enable` also reloads systemd, hence the longer time limit.
+/// `systemctl enable` also reloads systemd, hence the longer time limit.
 pub fn enable(timer: &str) -> ExitResult {
     programs::run(Command::new("systemctl").args(["--quiet", "enable", "--now", timer]), RELOAD_TIMEOUT).map(drop)
 }
 
-/// Undoes [`enable`].
 pub fn disable(timer: &str) -> ExitResult {
     programs::run(Command::new("systemctl").args(["--quiet", "disable", "--now", timer]), RELOAD_TIMEOUT).map(drop)
 }
@@ -55,8 +51,7 @@ pub(crate) fn property(unit: &str, name: &str) -> ExitResult<String> {
     run("systemctl", &["show", "--value", &format!("--property={name}"), unit])
 }
 
-/// The shell command with which a user can start a unit now and at each boot. `file_state` is the unit's property
-/// `UnitFileState`.
+/// `file_state` is the unit's property `UnitFileState`.
 pub(crate) fn enabling_command(unit: &str, file_state: &str) -> String {
     let enable = format!("systemctl enable --now {unit}");
     match file_state {
@@ -66,17 +61,15 @@ pub(crate) fn enabling_command(unit: &str, file_state: &str) -> String {
     }
 }
 
-/// The name of the unit for a mount point, such as `srv-shared.mount` for `/srv/shared`.
 pub(crate) fn mount_unit(target: &Path) -> ExitResult<String> {
     run("systemd-escape", &["--path", "--suffix=mount", "--", &target.to_string_lossy()])
 }
 
-/// The name of the unit that waits until the mount at `point` has a majority.
+/// The unit that waits until the mount at `point` has a majority.
 pub(crate) fn await_unit(point: &Path) -> ExitResult<String> {
     run("systemd-escape", &["--path", "--template=keelfs-await@.service", "--", &point.to_string_lossy()])
 }
 
-/// Tells systemd to mount a line of fstab, without waiting.
 pub(crate) fn begin_mount(target: &Path) -> ExitResult {
     run("systemctl", &["start", "--no-block", "--", &mount_unit(target)?]).map(drop)
 }
@@ -90,9 +83,8 @@ pub(crate) fn is_shutting_down() -> ExitResult<bool> {
     Ok(run("systemctl", &["show", "--value", "--property=SystemState"])? == "stopping")
 }
 
-/// Whether systemd is stopping a unit other than [`SHUTDOWN_UNIT`]. That unit is itself being stopped while its command
-/// calls this function. Units that are ordered to stop after it do not count either: their jobs have the state
-/// `waiting`.
+/// [`SHUTDOWN_UNIT`] does not count: it is being stopped while its command calls this function. Units that are ordered
+/// to stop after it do not count either: their jobs have the state `waiting`.
 pub(crate) fn is_stopping_others() -> ExitResult<bool> {
     let jobs = run("systemctl", &["list-jobs", "--no-legend", "--full"])?;
     Ok(jobs.lines().any(|job| {
@@ -101,7 +93,6 @@ pub(crate) fn is_stopping_others() -> ExitResult<bool> {
     }))
 }
 
-/// The process id of the node's service. `None`: the node does not run.
 pub(crate) fn node_process() -> ExitResult<Option<u32>> {
     let pid = node_property("MainPID")?;
     // systemd shows 0 for a service without a process.

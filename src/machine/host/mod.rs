@@ -1,8 +1,5 @@
-//! What runs on this machine around keelfs: its `/etc/fstab`, systemd, and the container engines.
-//!
-//! Other programs hold on to a mount. For example, before `keelfs remount` can unmount, it must find the containers
-//! that have volumes in the mount, and stop them through their engine. These modules find such facts and carry out such
-//! steps. Their callers decide what to do.
+//! What runs on this machine around keelfs: its `/etc/fstab`, systemd, and the container engines. These modules find
+//! facts and carry out steps. Their callers decide what to do.
 //!
 //! * What should be mounted: [`export`], [`fstab`], [`mounts`]. The mount options for containers: [`containers`].
 //! * What the kernel shows: [`computer`], [`mount_table`], [`mount_users`], [`workloads`].

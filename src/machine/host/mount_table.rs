@@ -1,27 +1,23 @@
 //! The table of mounts of any process, compared with that of the host.
 //!
-//! A container has its own mount namespace, which can differ from the host's in two ways that matter:
+//! A container's mount namespace can differ from the host's in two ways that matter:
 //!
-//! * keelfs is mounted at `/srv/shared`, and hides the *local directory* of that name on the host's own disk. A
-//!   container that started before keelfs was mounted has got that local directory as its volume, and keeps it. So the
-//!   container's files do not reach the cluster ([`MountTable::local_view`]).
+//! * A mount of keelfs hides the *local directory* at its mount point. A container that started before the mount has
+//!   got that local directory as its volume, and keeps it. So the container's files do not reach the cluster
+//!   ([`MountTable::local_view`]).
 //! * A container keeps its volumes when the host unmounts, and so keeps the old mount alive
 //!   ([`MountTable::would_keep`]).
-//!
-//! Each entry of a table has two paths: `path` is the mount point, and `root` is the directory of the mounted file
-//! system that appears there.
 
 use keelfs_fuse::table::MountInfo;
 use std::path::Path;
 
-/// The major and minor number of a mounted file system.
+/// The major and minor number.
 pub type Device = (u32, u32);
 
-/// The mounts that one process sees.
 pub struct MountTable(pub Vec<MountInfo>);
 
-/// How a process sees the local directory that a mount of the host hides. If a process has volumes of both kinds,
-/// `Inside` counts: it is the greater variant, which `max` picks.
+/// How a process sees the local directory. If a process has volumes of both kinds, `Inside` counts: it is the greater
+/// variant, which `max` picks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LocalView {
     /// The process has a volume above the local directory, such as `/srv`.
@@ -36,7 +32,7 @@ impl MountTable {
         MountTable::of(Path::new("/proc/thread-self"))
     }
 
-    /// The table of the process with this directory in `/proc`.
+    /// `process` is a directory in `/proc`.
     pub fn of(process: &Path) -> MountTable {
         MountTable(MountInfo::all_of(process))
     }
@@ -52,25 +48,23 @@ impl MountTable {
         let view = of_host.filter_map(|mount| self.view_under(mount, &host)).max()?;
 
         // A machine may have mounted its local file system twice, as is usual with btrfs: say at `/` and at `/pool`.
-        // keelfs hides `/srv/shared`, but not the same directory below `/pool`. A process with all mounts of the host
-        // then has a view from above, although it also has the keelfs mount. So `Above` counts only without that mount.
+        // keelfs hides `/srv/shared`, but not the same directory below `/pool`. So `Above` counts only for a process
+        // that lacks the keelfs mount.
         let sees_mount = self.0.iter().any(|mount| mount.device == device);
         (view == LocalView::Inside || !sees_mount).then_some(view)
     }
 
-    /// How this namespace shows the local directory that one mount of the host hides.
     fn view_under(&self, mount: &MountInfo, host: &MountTable) -> Option<LocalView> {
-        // `local` is the file system that has the mount point, and `hidden` is the mount point's path within it. If the
-        // mount point is itself in a keelfs mount, no local directory is hidden.
+        // If the mount point is itself in a keelfs mount, no local directory is hidden.
         let local = host.parent_of(mount).filter(|local| !local.is_ours())?;
         let hidden = local.root.join(mount.path.strip_prefix(&local.path).ok()?);
         let volumes = self.0.iter().filter(|volume| volume.device == local.device);
         volumes.filter_map(|volume| self.view_through(volume, &hidden)).max()
     }
 
-    /// How a volume shows the directory `hidden`, which is a path from the root of the volume's file system.
+    /// `hidden` is a path from the root of the volume's file system.
     fn view_through(&self, volume: &MountInfo, hidden: &Path) -> Option<LocalView> {
-        // `path` is where this namespace would see the local files. It does not see them if another mount covers that.
+        // `path` is where this namespace would see the local files.
         let (view, path) = if volume.root.starts_with(hidden) {
             (LocalView::Inside, volume.path.clone())
         } else {
@@ -80,23 +74,20 @@ impl MountTable {
         (!is_covered).then_some(view)
     }
 
-    /// Whether this namespace would still have the file system of one of the mounts `of_host` after the host has
-    /// unmounted them all. That is so for the volume of a container. It is not so for a service with `PrivateTmp=`,
-    /// whose mounts are copies that the kernel unmounts together with the host's.
+    /// Whether this namespace would still have the file system of one of these mounts after the host has unmounted them
+    /// all. That is so for the volume of a container, but not for a service with `PrivateTmp=`.
     pub(crate) fn would_keep(&self, of_host: &[MountInfo]) -> bool {
         let is_affected = |entry: &MountInfo| of_host.iter().any(|original| original.device == entry.device);
         self.0.iter().any(|entry| is_affected(entry) && !self.follows_host(entry, of_host))
     }
 
-    /// Whether an entry is a copy of one of these mounts of the host, to which the kernel propagates the unmount.
+    /// Whether the kernel propagates the unmount of one of these mounts to the entry.
     fn follows_host(&self, entry: &MountInfo, of_host: &[MountInfo]) -> bool {
-        // A copy shows the same directory as the original. Its path may have a prefix: a container that sees all files
-        // of the host may have `/srv/shared` at `/host/srv/shared`.
+        // The path of a copy may have a prefix, as in `/host/srv/shared`.
         let is_copy_of = |original: &MountInfo| {
             original.root == entry.root && original.path.strip_prefix("/").is_ok_and(|path| entry.path.ends_with(path))
         };
-        // A mount is *linked* if the mounts and unmounts of other namespaces propagate to it. To the kernel, unmounting
-        // `/srv/shared` is an event in the parent mount, such as `/`, and is repeated in the linked copies of that
+        // To the kernel, an unmount is an event in the parent mount, and is repeated in the linked copies of that
         // parent. So the entry's parent must be linked too.
         let gets_propagation = entry.is_linked && self.parent_of(entry).is_some_and(|parent| parent.is_linked);
         gets_propagation && of_host.iter().any(is_copy_of)

@@ -3,8 +3,6 @@
 //! * A process that has a file or its working directory in the mount, such as a shell. It prevents an unmount.
 //! * A process whose mount namespace has its own copy of the mount, such as a container with a volume. The copy stays
 //!   after the host has unmounted the original.
-//!
-//! The search reads only `/proc`, and sends no request to a mount.
 
 use super::mount_table::{Device, MountTable};
 use super::workloads;
@@ -15,11 +13,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A process, with what is needed to find its service or container.
 pub struct MountUser {
     pub pid: u32,
     pub name: String,
-    /// The paths of its cgroups, one for each hierarchy.
+    /// One path for each hierarchy.
     pub cgroups: Vec<String>,
 }
 
@@ -28,30 +25,26 @@ impl MountUser {
         Some(MountUser { pid, name: workloads::program_of(pid)?, cgroups: cgroup::all_of(pid) })
     }
 
-    /// Whether the process is in this cgroup, or below it. systemd shows an empty path for a unit without processes, so
-    /// an empty path matches nothing.
+    /// systemd shows an empty path for a unit without processes, so an empty path matches nothing.
     pub fn is_in(&self, cgroup: &str) -> bool {
         !cgroup.is_empty() && self.cgroups.iter().any(|path| Path::new(path).starts_with(cgroup))
     }
 
-    /// The service of the system to which the process belongs.
     pub fn service(&self) -> Option<&str> {
         // In a path such as `/system.slice/web.service/worker`, the unit is the first name that is not a slice.
-        // `skip(1)` drops the empty text before the leading slash.
         let mut units =
             self.cgroups.iter().filter_map(|path| path.split('/').skip(1).find(|step| !step.ends_with(".slice")));
         units.find(|unit| unit.ends_with(".service"))
     }
 }
 
-/// The processes that use these mounts of the host. This process and the processes that serve mounts are left out.
+/// This process and the processes that serve mounts are left out.
 pub fn find(mounts: &[MountInfo]) -> Vec<MountUser> {
     let servers: Vec<u32> = Daemon::all(&Service::AnyMount).iter().map(|server| server.pid).collect();
-    // The children of a mount's process belong to keelfs too: a mount with the option `notify` starts a helper.
+    // A mount with the option `notify` starts a helper.
     let is_server = |pid: u32| servers.contains(&pid) || parent_of(pid).is_some_and(|parent| servers.contains(&parent));
 
-    // For each mount namespace: whether it would keep a copy of one of the mounts after the host has unmounted them.
-    // Each namespace is examined only once. Our own is the host's, and so keeps none.
+    // Our own namespace is the host's, and so keeps no copy.
     let mut keeps_by_namespace: BTreeMap<PathBuf, bool> = BTreeMap::new();
     if let Ok(own) = fs::read_link("/proc/self/ns/mnt") {
         keeps_by_namespace.insert(own, false);

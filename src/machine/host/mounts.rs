@@ -1,8 +1,5 @@
 //! The mounts that this machine makes by itself, and how to connect to their clusters. There are two kinds: the mount
-//! that the node starts according to its settings, and the lines of `/etc/fstab`.
-//!
-//! The node's settings are those in the settings file of the installed package. [`settings::path_of_package`] reads one
-//! setting from that file, such as `mount`, whose value is a path.
+//! that the node starts according to the package's settings, and the lines of `/etc/fstab`.
 
 use super::export::TLS_OPTION;
 use super::fstab::{self, FstabLine};
@@ -19,24 +16,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// `keelfs remount`, which unmounts these mounts and mounts them again, holds a lock on this file while it runs.
+/// `keelfs remount` holds a lock on this file while it runs.
 pub(crate) const REMOUNT_LOCK: &str = "/run/keelfs-remount.lock";
 
-/// Whether `keelfs remount` runs now.
 pub fn is_remounting() -> bool {
     let whole_file = Flock::from(FlockType::WriteLock);
-    // `fcntl_getlk` takes no lock. It only returns a lock that would conflict.
     File::open(REMOUNT_LOCK).is_ok_and(|file| matches!(fcntl_getlk(file, &whole_file), Ok(Some(_))))
 }
 
-/// The mount point of the node. `None`: this machine has no node that belongs to a cluster, or the node mounts nothing.
 pub(crate) fn of_node() -> Option<PathBuf> {
     let data = data_of_node();
     let is_member = DataDirectory::exists(&data) && !DataDirectory::is_removed(&data);
     settings::path_of_package("mount").filter(|_| is_member)
 }
 
-/// The lines of fstab that should be mounted now. A line that is only mounted on demand counts while it is mounted.
+/// The lines of fstab that should be mounted now.
 pub fn of_fstab() -> Vec<FstabLine> {
     let is_on_demand = |line: &FstabLine| line.has("noauto") || line.has("x-systemd.automount");
     let mut lines = fstab::lines();
@@ -44,16 +38,15 @@ pub fn of_fstab() -> Vec<FstabLine> {
     lines
 }
 
-/// The data directory of this machine's node: the one in its settings, or else the default.
 pub fn data_of_node() -> PathBuf {
     settings::path_of_package("data").unwrap_or_else(|| DATA_DIRECTORY.into())
 }
 
-/// The cluster of this machine's node. This is also called while the machine shuts down, which a mistake in an
-/// unrelated setting must not disturb. So it reads only the settings `data` and `tls`.
+/// This is also called while the machine shuts down, which a mistake in an unrelated setting must not disturb. So it
+/// reads only the settings `data` and `tls`.
 pub(crate) fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
     let own = DataDirectory::read_identity(&data_of_node())?;
-    // The package's settings name a certificate directory even on machines without a certificate, so check for the key.
+    // The package's settings name a directory even on machines without a certificate.
     let keys = settings::path_of_package("tls").filter(|keys| keys.join("key.pem").exists());
     Remote::to(
         keelfs_client::look_up(&members(&own))?,
@@ -63,19 +56,16 @@ pub(crate) fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
     )
 }
 
-/// The cluster of a line of fstab. If the line has no option `tls=`, `own_keys` is called with the line's nodes, and
-/// returns this machine's certificate directory for them, if there is one.
+/// Without the option `tls=`, `own_keys` gives the certificate directory for the line's nodes.
 pub(crate) fn cluster_of(
     line: &FstabLine,
     own_keys: impl Fn(&NodeList) -> Option<PathBuf>,
     timeout: Duration,
 ) -> ExitResult<Remote> {
     let export = line.export().map_err(ExitError::failed)?;
-    // If the option `tls=` is repeated, the last one counts.
     let named = line.options.rsplit(',').find_map(|option| option.strip_prefix(TLS_OPTION));
     let directory = named.map(PathBuf::from).or_else(|| own_keys(&export.nodes));
     let keys = keelfs_client::load_keys(directory.as_deref())?;
-    // A line of fstab does not have the id of its cluster.
     let any_cluster = Uuid::nil();
     Remote::to(keelfs_client::look_up(&export.nodes)?, any_cluster, keys, timeout)
 }

@@ -1,14 +1,13 @@
-//! Requests to Docker Swarm, which runs each *service* as a number of *tasks*, and replaces the tasks that end. Only a
-//! manager of the swarm answers these requests; on a worker, they fail.
+//! Requests to Docker Swarm. Only a manager of the swarm answers them; on a worker, they fail.
 
 use super::engines::{Container, Engine};
 use crate::error::ExitResult;
 use std::time::Duration;
 
-/// How long to wait for the successor of a task. Swarm plans one as soon as it learns that the task has ended.
+/// Swarm plans the successor of a task as soon as it learns that the task has ended.
 const PLANNING_SECONDS: u32 = 10;
 
-/// Whether the number of running tasks differs from the number that the service asks for. A surplus counts too.
+/// A surplus of tasks counts too.
 pub fn lacks_tasks(service: &str) -> ExitResult<bool> {
     let services = Engine::Docker.ask(&["service", "ls", "--format={{.Name}} {{.Replicas}}"])?;
     Ok(services.lines().any(|line| {
@@ -28,14 +27,13 @@ pub fn is_job(service: &str) -> ExitResult<bool> {
 
 /// Makes sure that a task that was stopped gets a successor.
 ///
-/// Usually Swarm plans a successor by itself, so this first waits for one. But under the restart condition
-/// `on-failure`, Swarm regards a task that has ended without an error as completed. Then only a forced update of the
-/// whole service replaces the task.
+/// Usually Swarm plans one by itself. But under the restart condition `on-failure`, Swarm regards a task that has ended
+/// without an error as completed. Then only a forced update of the whole service replaces the task.
 pub fn replace(task: &Container, service: &str) -> ExitResult {
     // The container of a task is named like `web.1.ID`. A successor has the same *slot*, `web.1`, and another id.
     let (slot, id) = task.name.rsplit_once('.').unwrap_or_default();
     let is_successor = |line: &str| line.split_once(' ').is_some_and(|(name, other)| name == slot && other != id);
-    // Swarm wants a successor to be `ready` during the restart delay, and `running` afterwards. Either state matches.
+    // Swarm wants a successor to be `ready` during the restart delay, and `running` afterwards.
     let filters = ["--filter=desired-state=running", "--filter=desired-state=ready"];
     let list_tasks = [&["service", "ps", "--no-trunc", "--format={{.Name}} {{.ID}}", service][..], &filters].concat();
     for _ in 0..PLANNING_SECONDS {
@@ -44,6 +42,6 @@ pub fn replace(task: &Container, service: &str) -> ExitResult {
         }
         std::thread::sleep(Duration::from_secs(1));
     }
-    // `--no-resolve-image` keeps Docker from asking the registry for the image, so the service keeps its present one.
+    // With `--no-resolve-image`, the service keeps its present image.
     Engine::Docker.ask(&["service", "update", "--force", "--detach", "--no-resolve-image", service]).map(drop)
 }

@@ -1,8 +1,8 @@
 //! Reads the state of any unit of systemd, and starts and stops units.
 //!
-//! keelfs restarts services that have lost their mount. That is right for a daemon, but would repeat the work of a
-//! *job*, such as an import that a timer has started. systemd does not make this distinction, so [`Unit`] derives it
-//! from the unit's properties.
+//! keelfs restarts services that have lost their mount. That is right for a daemon, but would repeat the work of a job,
+//! such as an import that a timer has started. systemd does not make this distinction, so [`Unit`] derives it from the
+//! unit's properties.
 //!
 //! systemd itself uses the word "job" for a queued request to start or stop a unit. Such a request is called an *order*
 //! here.
@@ -18,7 +18,6 @@ const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,Co
                           ConsistsOf,Type,Restart,RemainAfterExit,ExecStart,ExecStop,WantedBy,BindsTo,Job,\
                           TriggeredBy,Requires,Requisite,UnitFileState";
 
-/// What `systemctl show` says about one unit.
 #[derive(Clone, Debug)]
 pub struct Unit {
     pub name: String,
@@ -28,11 +27,10 @@ pub struct Unit {
     pub repeats_after_success: bool,
     /// On a machine that works, the unit is active. It is a daemon, or a command that sets something up.
     pub stays_active: bool,
-    /// The unit is a job: nothing shows that it is meant to keep running, so another start could repeat its work.
+    /// Nothing shows that the unit is meant to keep running.
     pub is_job: bool,
     /// The unit counts as active, although its command has ended.
     pub has_exited: bool,
-    /// The commands that start and stop the unit, as systemd shows them.
     pub commands: String,
     /// Empty if the unit has no processes.
     pub cgroup: String,
@@ -42,7 +40,7 @@ pub struct Unit {
     pub dependents: Vec<String>,
     /// The units without which this one cannot start.
     required: Vec<String>,
-    /// systemd has an order for this unit that it has not completed, such as a start that waits for other units.
+    /// An order for this unit is pending, such as a start that waits for other units.
     is_queued: bool,
 }
 
@@ -51,7 +49,6 @@ impl Unit {
         matches!(&*self.state, "active" | "activating" | "reloading")
     }
 
-    /// Whether the unit waits for its start, is starting, or is stopping.
     pub fn is_changing(&self) -> bool {
         match &*self.state {
             "activating" => !self.repeats_after_success,
@@ -60,15 +57,13 @@ impl Unit {
         }
     }
 
-    /// Whether a restart could repeat work that is under way.
-    ///
-    /// A job with `RemainAfterExit=yes` stays active after its command has ended. Such a job is finished, and may be
-    /// repeated. Its command has set something up, and should do so again after the restart of a required unit.
+    /// A job with `RemainAfterExit=yes` whose command has ended is finished, and may be repeated. Its command has set
+    /// something up, and should do so again after the restart of a required unit.
     pub fn is_unfinished_job(&self) -> bool {
         self.is_job && !self.has_exited
     }
 
-    /// Parses the output of `systemctl show` for one unit. `None`: the unit is not installed.
+    /// `None`: the unit is not installed.
     fn parse(text: &str) -> Option<Unit> {
         let properties: BTreeMap<&str, &str> = text.lines().filter_map(|line| line.split_once('=')).collect();
         let value = |name: &str| properties.get(name).copied().unwrap_or_default();
@@ -107,8 +102,7 @@ impl Unit {
     }
 }
 
-/// The state of each of these units that is installed. Templates, such as `web@.service`, have no state, and are
-/// skipped.
+/// Skips units that are not installed, and templates such as `web@.service`, which have no state.
 pub fn show(names: &[String]) -> ExitResult<Vec<Unit>> {
     let names: Vec<_> = names.iter().filter(|name| !name.contains("@.")).collect();
     if names.is_empty() {
@@ -118,13 +112,11 @@ pub fn show(names: &[String]) -> ExitResult<Vec<Unit>> {
     Ok(text.split("\n\n").filter_map(Unit::parse).collect())
 }
 
-/// Those of these units that run, and the running units that systemd would stop together with them.
 pub fn running_with_dependents(names: Vec<String>) -> ExitResult<Vec<Unit>> {
     follow(names, |unit| unit.runs().then_some(&unit.dependents))
 }
 
-/// These units, and all that start after them, also indirectly. The search ends at targets and at systemd's own units,
-/// after which much of a machine starts.
+/// The search ends at targets and at systemd's own units, after which much of a machine starts.
 pub fn with_later_units(names: Vec<String>) -> ExitResult<Vec<Unit>> {
     follow(names, |unit| {
         let is_of_boot = unit.name.ends_with(".target") || unit.name.starts_with("systemd-");
@@ -139,7 +131,6 @@ pub fn is_needed_by_daemon(job: &Unit) -> ExitResult<bool> {
     Ok(dependents.iter().any(|unit| !unit.is_job))
 }
 
-/// The failed units among this unit and all units that its start would have to start.
 pub fn failed_with_required(name: &str) -> ExitResult<Vec<Unit>> {
     let down = follow(vec![name.into()], |unit| (!unit.runs()).then_some(&unit.required))?;
     Ok(down.into_iter().filter(|unit| unit.state == "failed").collect())
@@ -161,8 +152,8 @@ fn follow(mut names: Vec<String>, next: fn(&Unit) -> Option<&Vec<String>>) -> Ex
     Ok(found)
 }
 
-/// Runs `systemctl VERB` on these units, and waits for the result. systemd gets all units in one transaction, so it
-/// keeps to the sequence that their dependencies demand. After `limit`, this fails, but systemd continues.
+/// Runs `systemctl VERB`, and waits for the result. systemd gets all units in one transaction, so it keeps to the
+/// sequence that their dependencies demand. After `limit`, this fails, but systemd continues.
 pub fn order(verb: &str, names: &[String], limit: Duration) -> ExitResult {
     if names.is_empty() {
         return Ok(());
@@ -178,8 +169,7 @@ pub fn begin(verb: &str, names: &[&str]) -> ExitResult {
     programs::run(Command::new("systemctl").args([verb, "--no-block", "--"]).args(names), ANSWER_TIMEOUT).map(drop)
 }
 
-/// Starts a unit, and does not wait. systemd refuses to start a unit that has failed too often, so this first resets
-/// the failures of the unit and of the units that it requires.
+/// systemd refuses to start a unit that has failed too often, so this first resets the failures.
 pub fn begin_anew(name: &str) -> ExitResult {
     let mut to_reset: Vec<String> = failed_with_required(name)?.into_iter().map(|unit| unit.name).collect();
     to_reset.push(name.into());
@@ -191,14 +181,12 @@ pub fn begin_anew(name: &str) -> ExitResult {
 /// Ends a job so that it counts as failed. It is killed before the stop, because after a mere stop it could look
 /// completed.
 pub fn abort(name: &str) -> ExitResult {
-    // This fails if the job has just ended.
     let _ = programs::run(Command::new("systemctl").args(["kill", "--signal=KILL", "--", name]), ANSWER_TIMEOUT);
     begin("stop", &[name])
 }
 
-/// Whether any unit of this machine has failed.
 pub fn has_any_failed() -> bool {
-    // `is-failed` is only a question, although `order` runs it. It succeeds if at least one unit has failed.
+    // `is-failed` is only a question. It succeeds if at least one unit has failed.
     order("is-failed", &["*".into()], ANSWER_TIMEOUT).is_ok()
 }
 

@@ -16,9 +16,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-/// The subdirectory that has the issued certificates, as `NAME/ID.pem`.
 const INVITED: &str = "invited";
-/// The name of a [`StagingDirectory`] until it is complete.
 const STAGING_NAME: &str = ".keelfs-draft";
 
 /// The directory of a CA. It need not exist.
@@ -33,7 +31,7 @@ impl Authority<'_> {
         self.directory().join("ca-key.pem").exists()
     }
 
-    /// The first of `key-1`, `key-2`, … that names no certificate in this directory or in the cluster's `ledger`.
+    /// The first of `key-1`, `key-2`, … that neither this directory nor the `ledger` has.
     pub(crate) fn unused_name(&self, ledger: &Ledger) -> String {
         let is_unused = |name: &String| {
             let is_recorded = self.directory().join(INVITED).join(name).exists();
@@ -42,15 +40,13 @@ impl Authority<'_> {
         (1..u32::MAX).map(|number| format!("key-{number}")).find(is_unused).unwrap_or_default()
     }
 
-    /// Issues a certificate into the empty directory `to`, and keeps a copy under `name`. With a `limit`, it is a
-    /// scoped certificate. Returns the path of the copy.
+    /// Issues a certificate into the empty directory `to`. Returns the path of the copy that the CA keeps.
     pub fn issue(&self, name: &str, role: Role, limit: Option<&Limit>, to: &Path) -> ExitResult<PathBuf> {
         match limit {
             Some(limit) => keys::issue_scoped(self.directory(), to, limit)?,
             None => keys::issue(self.directory(), to, role)?,
         }
         let certificate = record(self.directory(), name, to)?;
-        // The new certificate directory also gets a file with the certificate's name.
         durable::replace(&to.join(NAME), name.as_bytes(), 0o600)
             .context(|| format!("cannot write to {}", to.display()))?;
         Ok(certificate)
@@ -71,7 +67,7 @@ impl Authority<'_> {
     }
 }
 
-/// The paths in a directory. A missing directory counts as empty.
+/// A missing directory counts as empty.
 pub fn entries(directory: &Path) -> ExitResult<Vec<PathBuf>> {
     match fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()) {
         Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -87,8 +83,6 @@ pub struct StagingDirectory {
 }
 
 impl StagingDirectory {
-    /// Creates an empty directory beside `target`.
-    ///
     /// A process that is killed leaves its staging directory behind, perhaps with a private key in it. The directory
     /// always has the same name, so that the next call finds and deletes it.
     ///
@@ -96,10 +90,9 @@ impl StagingDirectory {
     /// that, for example by a lock.
     pub fn of(target: &Path) -> ExitResult<StagingDirectory> {
         let parent = target.parent().unwrap_or(target);
-        // An error can be ignored here: if a leftover directory stays, the creation below fails.
+        // If a leftover directory stays, the creation below fails.
         let _ = fs::remove_dir_all(parent.join(STAGING_NAME));
         let mut builder = tempfile::Builder::new();
-        // Without random bytes, the prefix is the whole name.
         builder.prefix(STAGING_NAME).rand_bytes(0).permissions(Permissions::from_mode(0o700));
         let directory = fs::create_dir_all(parent).and_then(|()| builder.tempdir_in(parent));
         Ok(StagingDirectory {
@@ -120,15 +113,14 @@ impl StagingDirectory {
         durable::sync_name(&self.target).context(what)
     }
 
-    /// Renames the directory to its target, which must be missing or empty.
+    /// The target must be missing or empty.
     pub fn install(self) -> ExitResult {
         let renamed = fs::rename(self.path(), &self.target).and_then(|()| durable::sync_name(&self.target));
         renamed.context(|| format!("cannot create {}", self.target.display()))
     }
 }
 
-/// Copies the certificate in the certificate directory `keys` to `invited/NAME/ID.pem` in the CA's directory, so that
-/// it can be listed and revoked by its name. Returns the copy's path.
+/// Copies the certificate in `keys` to the CA's directory, and returns the copy's path.
 pub fn record(authority: &Path, name: &str, keys: &Path) -> ExitResult<PathBuf> {
     write_record(authority, name, keys).context(|| format!("cannot record the certificate in {}", authority.display()))
 }
@@ -139,7 +131,7 @@ fn write_record(authority: &Path, name: &str, keys: &Path) -> io::Result<PathBuf
     let file = directory.join(format!("{}.pem", uuid::Uuid::new_v4()));
     fs::create_dir_all(&directory)?;
     durable::replace(&file, &fs::read(keys.join("cert.pem"))?, 0o600)?;
-    // Both directories above the file may have just been created, so their names must become durable too.
+    // Both directories above the file may have just been created.
     durable::sync_name(&directory)?;
     durable::sync_name(&invited)?;
     Ok(file)

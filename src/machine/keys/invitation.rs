@@ -1,7 +1,6 @@
-//! The text of an invitation, with which one machine joins a cluster.
+//! The text of an invitation, which `keelfs invite` prints, and `keelfs setup --invitation` reads.
 //!
-//! `keelfs invite` prints it, a person or a pipe carries it to the new machine, and `keelfs setup --invitation` reads
-//! it. It is one line, `keelfs-invitation-1:BASE64:CHECKSUM`, where the base64 encodes an [`Invitation`] as JSON. It
+//! It is one line, `keelfs-invitation-1:BASE64:CHECKSUM`, where the base64 encodes an [`Invitation`] as JSON. It
 //! contains the private key of the new machine, so no message may quote it.
 
 use super::paste;
@@ -19,20 +18,16 @@ use std::path::Path;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The beginning of an invitation's text.
 const MARK: &str = "keelfs-invitation-1:";
-/// The most input that is read. With the longest list of revoked certificates, an invitation has 1.4 MiB.
+/// With the longest list of revoked certificates, an invitation has 1.4 MiB.
 const BYTES_MAX: u64 = 8 << 20;
 /// The file in a certificate directory that has the certificate's name.
 pub const NAME: &str = "name";
-/// The files of a certificate directory.
 const FILES: [&str; 5] = ["key.pem", "cert.pem", "ca.pem", "revoked.pem", NAME];
 
-// The reasons why an input is not an invitation.
 const ABSENT: &str = "the input contains none; pass on the output of `keelfs invite`";
 const DAMAGED: &str = "it is truncated or changed; copy all of it, or create a new one with `keelfs invite`";
 
-/// All that a new machine needs: where the cluster is, and a certificate that the cluster accepts.
 #[derive(Serialize, Deserialize)]
 pub struct Invitation {
     pub cluster: Uuid,
@@ -43,7 +38,6 @@ pub struct Invitation {
     /// The mount options that the new machine inherits, such as `write-behind`, separated by commas.
     #[serde(default)]
     pub options: String,
-    /// The new node is a witness.
     #[serde(default)]
     pub witness: bool,
     /// The name and the content of each file of the new certificate directory.
@@ -51,7 +45,7 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// An invitation that carries the certificate directory `keys`. The caller sets `options` and `witness` afterwards.
+    /// The caller sets `options` and `witness` afterwards.
     pub fn new(cluster: Uuid, nodes: Vec<NodeAddress>, keys: &Path) -> ExitResult<Invitation> {
         let mut files = BTreeMap::new();
         for name in FILES {
@@ -65,8 +59,7 @@ impl Invitation {
         Ok(Invitation { cluster, nodes, containers, options: String::new(), witness: false, files })
     }
 
-    /// Makes the new machine trust all CAs that `keys` trusts. The cluster may have other CAs besides the one that has
-    /// issued this invitation.
+    /// The cluster may have other CAs besides the one that has issued this invitation.
     pub(crate) fn trust_authorities_of(&mut self, keys: &Keys) {
         self.files.insert("ca.pem".into(), keys.authorities());
     }
@@ -76,9 +69,7 @@ impl Invitation {
         format!("{MARK}{text}:{}", checksum(&text))
     }
 
-    /// Reads an invitation from a file, or from standard input if the path is `-`.
     pub fn read(from: &Path) -> ExitResult<Invitation> {
-        // The user has given the invitation itself in place of a path.
         if from.to_string_lossy().contains(MARK) {
             return Err(ExitError::usage(
                 "--invitation takes a file, or - for standard input. Other users can read arguments: revoke this invitation \
@@ -95,8 +86,8 @@ impl Invitation {
         Invitation::decode(&bytes).context(|| "cannot use the invitation".into())
     }
 
-    /// Finds the invitation in an input. Terminals and editors break the line, add text around it, and save it as
-    /// UTF-16. So this ignores all but visible ASCII characters, and all text before the mark and after the checksum.
+    /// Terminals and editors break the line, add text around it, and save it as UTF-16. So this ignores all but visible
+    /// ASCII characters, and all text before the mark and after the checksum.
     fn decode(bytes: &[u8]) -> Result<Invitation, &'static str> {
         let all: String = bytes.iter().copied().filter(u8::is_ascii_graphic).map(char::from).collect();
         let (_, rest) = all.split_once(MARK).ok_or(ABSENT)?;
@@ -108,7 +99,6 @@ impl Invitation {
         serde_json::from_slice(&json).map_err(|_| DAMAGED)
     }
 
-    /// Writes the files of the certificate directory.
     pub(crate) fn write_keys(&self, directory: &Path) -> ExitResult {
         let what = || format!("cannot write the certificate to {}", directory.display());
         // Only the known names: an invitation must not choose the paths that root writes.

@@ -17,7 +17,6 @@ const PROMPT: &str = "waiting for the invitation: paste the output of `keelfs in
 /// Ctrl-C and Ctrl-D.
 const END_KEYS: [u8; 2] = [3, 4];
 
-/// Read until the input ends, or until it pauses and `is_complete` accepts what has arrived.
 pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u8>> {
     let terminal = Terminal::prepare()?;
     if terminal.is_some() {
@@ -25,14 +24,12 @@ pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u
     }
 
     let mut bytes = Vec::new();
-    // The number of pauses in a row since the last input.
     let mut pauses = 0;
     while (bytes.len() as u64) < bytes_max {
         let ready = poll(&mut [PollFd::new(&stdin(), PollFlags::IN)], Some(&PAUSE))?;
         if ready == 0 {
             pauses += 1;
-            // The first pause ends a complete paste. After the second, an incomplete one gets a hint. Each case matches
-            // one count only, so that a long silence does not repeat a message.
+            // Each case matches one count only, so that a long silence does not repeat a message.
             match pauses {
                 1 if is_complete(&bytes) => break,
                 2 if !bytes.is_empty() => warn("the invitation is incomplete: paste the rest, or press Ctrl-C"),
@@ -46,7 +43,7 @@ pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u
         let mut buffer = [0; 4096];
         let count = rustix::io::read(stdin(), &mut buffer)?;
         bytes.extend(&buffer[..count]);
-        // `Terminal::prepare` has turned off the special keys, so Ctrl-C and Ctrl-D arrive as ordinary bytes.
+        // `Terminal::prepare` has turned off the special keys.
         let has_end_key = terminal.is_some() && buffer[..count].iter().any(|byte| END_KEYS.contains(byte));
         if count == 0 || has_end_key {
             break;
@@ -59,8 +56,8 @@ pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u
 struct Terminal(Termios);
 
 impl Terminal {
-    /// Turns off three features of the terminal. Echo would show the secret. Line editing would cut the line after 4095
-    /// bytes. A signal key such as Ctrl-C would end this process before it has restored the modes.
+    /// Echo would show the secret. Line editing would cut the line after 4095 bytes. A signal key such as Ctrl-C would
+    /// end this process before it has restored the modes.
     ///
     /// `None`: standard input is not a terminal.
     fn prepare() -> Result<Option<Terminal>> {

@@ -1,8 +1,7 @@
-//! Collects, for `keelfs invite`, what the running nodes and this machine's CA know about the cluster's certificates.
+//! Collects what the running nodes and this machine's CA know about the cluster's certificates.
 //!
-//! That knowledge is the [ledger](Ledger). Its entries include invitations, which give a certificate its name, and the
-//! CA's signed lists of revoked certificates. The ledger is not in the Raft log, and each machine has its own copy. So
-//! this module asks each node for its copy of the ledger, merges the copies, and sends each new entry to each node.
+//! The [ledger](Ledger) is not in the Raft log, and each machine has its own copy. So this module merges the copies of
+//! all nodes, and sends each new entry to each node.
 //!
 //! The CA's directory may have entries that the nodes lack: invitations from earlier releases, or a revocation that was
 //! made without a connection to the cluster. So [`Registry::import`] sends those to the nodes too.
@@ -21,25 +20,22 @@ use std::time::{Duration, Instant};
 /// How long a node may take for one request, which includes a sync of its disk.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 
-/// The merged ledger, and the nodes that get its new entries.
 pub struct Registry {
     pub ledger: Ledger,
     /// Empty if no cluster was asked.
     pub nodes: Vec<AskedNode>,
 }
 
-/// A member that was asked for its ledger.
 pub struct AskedNode {
     pub id: NodeId,
     /// The short form of the address, for messages.
     pub name: String,
     pub address: String,
     pub is_voter: bool,
-    /// `Err`: why a request to the node has failed. The node gets no further request.
+    /// After an `Err`, the node gets no further request.
     pub contact: Result<Contact, GossipError>,
 }
 
-/// The connection to a node that has answered.
 pub struct Contact {
     link: Link,
     /// The serial number of the certificate with which the node runs.
@@ -47,24 +43,22 @@ pub struct Contact {
 }
 
 impl Registry {
-    /// What the CA alone knows.
     pub async fn of_authority(authority: &Authority<'_>) -> ExitResult<Registry> {
         let mut registry = Registry { ledger: ledger_of(authority.directory())?, nodes: Vec::new() };
         registry.import(authority).await?;
         Ok(registry)
     }
 
-    /// What the nodes alone know. `None`: the cluster uses no certificates.
+    /// `None`: the cluster uses no certificates.
     pub async fn of_nodes(remote: &Remote) -> ExitResult<Option<Registry>> {
         let roster = remote.roster().await?;
         let Some(keys) = remote.keys() else { return Ok(None) };
-        // `keys`, this process's certificate, carries a copy of the ledger. `ask` merges each node's answer into it.
+        // `keys` carries a copy of the ledger, into which `ask` merges each node's answer.
         let nodes = join_all(roster.nodes.iter().map(|(id, member)| AskedNode::ask(remote, keys, *id, member))).await;
         Ok(Some(Registry { ledger: Ledger::clone(&keys.ledger()), nodes }))
     }
 
-    /// What the nodes know, together with the CA if this machine has it. A cluster without certificates has no ledger,
-    /// so the CA is then the only source, and must exist.
+    /// A cluster without certificates has no ledger, so the CA is then the only source, and must exist.
     pub async fn of_cluster(remote: &Remote, authority: &Authority<'_>) -> ExitResult<Registry> {
         let Some(mut registry) = Registry::of_nodes(remote).await? else {
             return Registry::of_authority(authority).await;
@@ -75,7 +69,6 @@ impl Registry {
         Ok(registry)
     }
 
-    /// Adds the revocations and invitations in the CA's directory to the merged ledger, and sends them to the nodes.
     pub async fn import(&mut self, authority: &Authority<'_>) -> ExitResult {
         let authority_ledger = ledger_of(authority.directory())?;
         if !authority_ledger.shares_authority(&self.ledger) {
@@ -93,31 +86,27 @@ impl Registry {
             self.ledger.add(list).map_err(|why| ExitError::failed(format!("cannot use revoked.pem: {why}")))?;
         }
         for (name, certificate) in authority.invited()? {
-            // *Tracked* means that the nodes have recorded each use of the certificate, and so can tell whether it is
-            // unused. But this certificate may date from an earlier release, whose nodes recorded no uses.
+            // The certificate may date from an earlier release, whose nodes recorded no uses.
             let is_tracked = false;
             self.record(&name, invitation_entry(&name, &certificate, is_tracked)?).await;
         }
         Ok(())
     }
 
-    /// Add an invitation, and send it to the nodes if it is new. The certificate works without this record, so a
-    /// failure is only a warning.
+    /// The certificate works without this record, so a failure is only a warning.
     pub async fn record(&mut self, name: &str, invitation: Entry) {
         match self.ledger.add(invitation.clone()) {
-            // `add` returns whether the entry is new.
             Ok(true) => self.send_to_all(&invitation).await,
             Ok(false) => {}
             Err(why) => warn(&format!("cannot record the certificate named {name}: {why}")),
         }
     }
 
-    /// Sends an entry to all nodes. A failure is recorded in the node's `contact`.
+    /// A failure is recorded in the node's `contact`.
     async fn send_to_all(&mut self, entry: &Entry) {
         join_all(self.nodes.iter_mut().map(|node| node.send(entry.clone()))).await;
     }
 
-    /// Whether `counts` holds for more than half of the voters.
     pub(crate) fn is_majority(&self, counts: impl Fn(&AskedNode) -> bool) -> bool {
         let voters = || self.nodes.iter().filter(|node| node.is_voter);
         voters().filter(|node| counts(node)).count() > voters().count() / 2
@@ -125,7 +114,6 @@ impl Registry {
 }
 
 impl AskedNode {
-    /// Asks a member for its ledger, and merges the answer into the ledger of `keys`.
     async fn ask(remote: &Remote, keys: &Keys, id: NodeId, entry: &RosterEntry) -> AskedNode {
         let address: Result<NodeAddress, _> = entry.member.address.parse();
         let name = address.as_ref().map_or(entry.member.address.clone(), NodeAddress::short);

@@ -1,8 +1,5 @@
 //! Revokes certificates by their name, and delivers the revocation to the nodes.
 //!
-//! For example, the machine `keel3` is stolen. The CA adds the certificates of that name to its signed list of revoked
-//! certificates. Each node that gets the list refuses them from then on.
-//!
 //! Nothing undoes a revocation. So it is refused if it would lock out this command, or cost the cluster its majority.
 //! If no node can be reached, the CA's list is still written, and the error says how to deliver it.
 
@@ -17,28 +14,22 @@ use keelfs_net::gossip::GossipError;
 use keelfs_net::keys::{Ledger, Serial, revoke_serials};
 use std::path::{Path, PathBuf};
 
-/// The result of a revocation that has reached the cluster.
 pub struct Revocation {
     /// The CA's list of revoked certificates.
     pub list: PathBuf,
     /// How many certificates are on the list.
     pub count: usize,
-    /// The names of the nodes that have stored the list, and so refuse the certificates.
+    /// The names of the nodes that have stored the list.
     pub refusing: Vec<String>,
 }
 
-/// Revokes all certificates with this name. `remote` is the cluster, or the reason why none was found. Without a
-/// cluster, the certificates are still revoked in the CA.
+/// Revokes all certificates with this name. `remote` is the cluster, or the reason why none was found.
 pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Remote>) -> ExitResult<Revocation> {
-    // Ask the nodes for two things. The *readiness* says which voters can store changes, for `check_safe`. The
-    // *registry* has a connection to each node that has answered, and the *ledger*: all that these nodes and the CA
-    // have recorded about certificates.
     let (readiness, of_cluster) = match &remote {
         Ok(remote) => tokio::join!(readiness_of(remote), Registry::of_cluster(remote, authority)),
         Err(error) => (None, Err(error.clone())),
     };
 
-    // If no node could be asked, continue with what the CA alone knows, and keep the reason.
     let (mut registry, why_unreached) = match of_cluster {
         Ok(registry) if registry.nodes.is_empty() => {
             (registry, Some("no node was asked, because this command has no certificate".into()))
@@ -54,7 +45,6 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
         warn(cause);
     }
 
-    // Revoke the certificates in the CA.
     let serials = serials_named(&registry.ledger, name);
     let own = remote.as_ref().ok().and_then(Remote::keys).map(|keys| keys.serial());
     // If the nodes could not be asked, the default readiness has no voters, and so no majority to protect.
@@ -65,7 +55,7 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
         return Err(undelivered(&list, count));
     }
 
-    // Deliver the new list: `import` reads the CA's directory again, and sends its revocations to the nodes.
+    // `import` reads the CA's directory again, and so delivers the new list.
     warn_of_running_nodes(&registry, &serials);
     registry.import(authority).await?;
     check_delivery(&registry, name)?;
@@ -100,8 +90,7 @@ fn is_called(address: &str, name: &str) -> bool {
     address.parse().is_ok_and(|address: NodeAddress| address.is_called(name))
 }
 
-/// Fails if there is nothing to revoke, or if the revocation would lock the administrator out. `own` is the certificate
-/// of this command.
+/// `own` is the certificate of this command.
 fn check_safe(
     registry: &Registry,
     readiness: &Readiness,
@@ -110,8 +99,8 @@ fn check_safe(
 ) -> Result<(), String> {
     let keeps_running = |node: &AskedNode| runs(node) && !runs_with(node, serials);
     let loses_certificate = |id| registry.nodes.iter().any(|node| node.id == id && runs_with(node, serials));
-    // Reads need a majority of running nodes. Changes need a majority of *ready* nodes, which are also neither full nor
-    // far behind. Either majority matters only if the cluster has it now, and would lose it by the revocation.
+    // Reads need a majority of running nodes, and changes need a majority of ready nodes. Either majority matters only
+    // if the cluster has it now.
     let stops_reads = registry.is_majority(runs) && !registry.is_majority(keeps_running);
     let stops_changes = readiness.has_majority() && !readiness.has_majority_without(loses_certificate);
 
@@ -120,8 +109,7 @@ fn check_safe(
     } else if own.is_some_and(|own| serials.contains(&own)) {
         Err("this command uses that certificate. Replace it first: see --new-keys in `keelfs setup --help`".into())
     } else if stops_reads || stops_changes {
-        // If some voters are not ready, the user can mend them, and the majority may then no longer need the node whose
-        // certificate is to be revoked. `faults` names these voters, with remedies.
+        // Once the user has mended the voters that are not ready, the majority may no longer need this node.
         let advice = if readiness.unready.is_empty() { ". Remove that node first".into() } else { readiness.faults() };
         Err(format!("the majority depends on a node with that certificate{advice}"))
     } else {
@@ -129,9 +117,8 @@ fn check_safe(
     }
 }
 
-/// Warns of each node that runs with a revoked certificate. For example, a node may have moved from the named host to
-/// another one, and kept its certificate. That is no reason to refuse the revocation, because it may be a thief who has
-/// moved the node.
+/// A node may have moved from the named host to another one, and kept its certificate. That is no reason to refuse the
+/// revocation, because it may be a thief who has moved the node.
 fn warn_of_running_nodes(registry: &Registry, serials: &[Serial]) {
     for node in &registry.nodes {
         if runs_with(node, serials) {
@@ -144,7 +131,6 @@ fn warn_of_running_nodes(registry: &Registry, serials: &[Serial]) {
     }
 }
 
-/// Whether the node runs with one of these certificates.
 fn runs_with(node: &AskedNode, serials: &[Serial]) -> bool {
     node.contact.as_ref().is_ok_and(|contact| serials.contains(&contact.serial))
 }
@@ -154,13 +140,11 @@ fn runs(node: &AskedNode) -> bool {
     !matches!(node.contact, Err(GossipError::NoResponse(_)))
 }
 
-/// Warns of each node that has not got the revocation. Fails if a node could not store it, or only a minority runs.
 fn check_delivery(registry: &Registry, revoked_name: &str) -> ExitResult {
     for AskedNode { name, address, contact, .. } in &registry.nodes {
         match contact {
             Ok(_) => {}
-            // The revoked machine itself does not respond, as is usual after its loss. It gets no warning that it
-            // "learns of this when it returns": it cannot return, because the other nodes refuse it.
+            // The revoked machine itself cannot return, because the other nodes refuse it.
             Err(GossipError::NoResponse(_)) if is_called(address, revoked_name) => {}
             Err(GossipError::NoResponse(why)) => warn(&format!("{name} learns of this when it returns ({why})")),
             Err(GossipError::Failed(why)) => {
@@ -178,7 +162,6 @@ fn check_delivery(registry: &Registry, revoked_name: &str) -> ExitResult {
     Ok(())
 }
 
-/// The advice on how to deliver by hand a list that has `count` revoked certificates.
 pub fn how_to_install(list: &Path, count: usize) -> String {
     let keys = if count == 1 { "1 revoked certificate".into() } else { format!("{count} revoked certificates") };
     let list = list.display();

@@ -1,12 +1,8 @@
-//! The time at which the command of `keelfs lock` must have ended, because the lock may expire afterwards.
+//! The shared timer, through which the guard knows the deadline.
 //!
-//! Two processes share this deadline. The *holder*, `keelfs lock` itself, renews the lock and moves the deadline. Its
-//! child, the *guard*, runs the command, and kills the command when no time is left.
-//!
-//! Usually the guard does not need the deadline. If the holder is stopped, as by `SIGSTOP`, and so cannot renew its
-//! lock, a timer (set in the module `job`) makes the kernel send it `SIGKILL` at the deadline. The guard notices the
-//! holder's death, and kills the command. But if the holder is pid 1 of a pid namespace, as in a container, the kernel
-//! drops that signal (`sig_task_ignored` in kernel/signal.c). For that case, the guard must know the deadline itself.
+//! Usually the guard does not need it: the kill timer sends `SIGKILL` to the holder at the deadline, and the guard
+//! notices the holder's death. But if the holder is pid 1 of a pid namespace, as in a container, the kernel drops that
+//! signal (`sig_task_ignored` in kernel/signal.c).
 
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::time::{
@@ -18,38 +14,33 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::process::Command;
 use std::time::Duration;
 
-/// The environment variable that tells the guard the number of the timer's descriptor.
+/// Tells the guard the number of the timer's descriptor.
 pub const VARIABLE: &str = "KEELFS_GUARD_TIMER";
 
-/// A timerfd that serves as a shared variable: the holder sets it, and the guard asks it how much time is left. Its
-/// clock also counts while the machine sleeps.
+/// A timerfd that serves as a shared variable. Its clock also counts while the machine sleeps.
 pub struct Deadline(OwnedFd);
 
 impl Deadline {
     pub fn new() -> Result<Deadline> {
-        // The flag `CLOEXEC` is left out, because the guard must inherit the descriptor.
+        // No `CLOEXEC`, because the guard must inherit the descriptor.
         Ok(Deadline(timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::empty())?))
     }
 
-    /// Tells the guard, which is about to be started, the number of the descriptor that it will
-    /// [inherit](Deadline::inherit).
     pub fn share_with(&self, guard: &mut Command) {
         guard.env(VARIABLE, self.0.as_raw_fd().to_string());
     }
 
-    /// Takes over the holder's timer. Only the guard may call this, and only once.
+    /// Only the guard may call this, and only once.
     pub fn inherit() -> Result<Deadline> {
         let number = std::env::var(VARIABLE).ok().and_then(|text| text.parse::<RawFd>().ok());
         let number = number.filter(|number| *number >= 0).ok_or(ErrorKind::NotFound)?;
         // SAFETY: the holder has left this descriptor open, and nothing else in this process uses it.
         let timer = unsafe { OwnedFd::from_raw_fd(number) };
-        // The guard's command must not inherit the timer in turn.
         fcntl_setfd(&timer, FdFlags::CLOEXEC)?;
         Ok(Deadline(timer))
     }
 
-    /// Sets the deadline, as time since the boot. The kernel takes zero as a request to disarm the timer. That has the
-    /// same effect as a deadline in the past: [`Deadline::time_left`] returns zero.
+    /// Zero disarms the timer, which has the same effect as a deadline in the past.
     pub fn set(&self, since_boot: Duration) -> Result<()> {
         let it_value = since_boot.try_into().map_err(Error::other)?;
         let setting = Itimerspec { it_interval: Timespec::default(), it_value };

@@ -1,13 +1,7 @@
-//! How `keelfs lock`, the *holder* of a lock, runs a command that must not outlive the lock.
+//! How the holder starts and controls the guard.
 //!
-//! The holder starts a second process, the [*guard*](super::guard), which starts the command and can kill all of its
-//! processes. From then on, the holder only sends signals to the guard, waits, and moves the *deadline*: the time until
-//! which the lock is certain to be held. The code of this file runs in the holder.
-//!
-//! Two timers of the kernel expire at the deadline:
-//!
-//! * The *kill timer* kills the holder. But it has no effect on a holder that is the first process of a pid namespace.
-//! * The *shared timer* covers that case. The guard reads this timer, and kills the command when no time is left.
+//! Two timers of the kernel expire at the deadline. The *kill timer* kills the holder. The guard reads the [*shared
+//! timer*](super::deadline), and kills the command when no time is left.
 //!
 //! The command is killed whichever process fails:
 //!
@@ -34,72 +28,62 @@ use std::time::Duration;
 const TOKEN_VARIABLE: &str = "KEELFS_LOCK_TOKEN";
 
 // These are static, because the signal handler uses them.
-/// The pid of the guard, or [`NO_GUARD`] before the guard has started and after it has ended.
+/// The pid of the guard, while it runs.
 static GUARD: AtomicI32 = AtomicI32::new(NO_GUARD);
 const NO_GUARD: i32 = 0;
-/// The user has typed Ctrl-C.
 static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
-/// This process has passed a signal on, or has sent the guard one of its own.
 static HAS_SIGNALLED: AtomicBool = AtomicBool::new(false);
 
 /// A running command with its guard. Dropping this kills the command.
 pub struct Job {
-    /// How the guard has ended. `None`: it still runs.
+    /// How the guard has ended.
     status: Option<WaitStatus>,
     /// The descendants that the holder had before it started the guard, and which it must not kill. For example, a
     /// shell starts the process of a `>(…)`, and then executes `keelfs lock` in its own place.
     earlier_descendants: Vec<i32>,
-    /// Sends `SIGKILL` to the holder at the deadline.
     kill_timer: libc::timer_t,
-    /// The shared timer.
     deadline: Deadline,
 }
 
 impl Job {
-    /// Starts the command `words`, with the lock's fencing token in its environment. From now on, signals are passed to
-    /// the guard. `deadline` is a time since the boot.
+    /// From now on, signals are passed to the guard. `deadline` is a time since the boot.
     pub fn start(words: &[OsString], token: u64, deadline: Duration) -> Result<Job> {
         let holder = getpid();
-        // If the guard dies, its children become children of the holder.
         rustix::process::set_child_subreaper(Some(holder))?;
         let earlier_descendants = descendants(|_| true).iter().map(|process| process.pid).collect();
         let job = Job { status: None, earlier_descendants, kill_timer: kill_timer()?, deadline: Deadline::new()? };
         job.set_deadline(deadline)?;
 
-        // The guard is this same program, run as `keelfs guard` under another name.
         let mut command = Command::new(own_program());
         command.arg0(OsStr::from_bytes(GUARD_NAME.to_bytes())).args(["guard", "--"]).args(words);
         command.env(TOKEN_VARIABLE, token.to_string());
         job.deadline.share_with(&mut command);
-        // This runs in the new process, before it executes the guard.
         let prepare = move || {
-            // The guard fetches its signals in a loop. They are blocked from the start, so that none ends the guard.
+            // Signals are blocked from the start, so that none ends the guard.
             mask_signals(libc::SIG_BLOCK)?;
             set_parent_process_death_signal(Some(KILL_ALL))?;
-            // If the holder has died before the call above, no signal will come. So the guard must not start.
+            // If the holder has died before the call above, no signal will come.
             if getppid() == Some(holder) { Ok(()) } else { Err(ErrorKind::Interrupted.into()) }
         };
         // SAFETY: the closure only makes system calls.
         unsafe { command.pre_exec(prepare) };
 
         // The holder must never stop, because it has to renew the lock. But on a terminal, the command is in the
-        // holder's process group, and the signals `STOPS` go to the whole group. For example, the terminal sends one
-        // when a command in the background reads from it. So install these handlers before the command starts.
+        // holder's process group, and the signals `STOPS` go to the whole group. So install these handlers before the
+        // command starts.
         for signal in STOPS {
             pass_from_now_on(signal)?;
         }
         let guard = command.spawn()?;
         GUARD.store(guard.id() as i32, SeqCst);
-        // The signals `PASSED`, such as `SIGTERM`, must not get lost, and `pass_from_now_on` drops a signal while there
-        // is no guard. So their handlers are installed only now. The caller collects the signals that have arrived
-        // earlier (`PassedSignals`), and sends them to the guard itself.
+        // The signals `PASSED` must not get lost, and `pass_from_now_on` drops a signal while there is no guard. So
+        // their handlers are installed only now. The caller collects the earlier ones (`PassedSignals`).
         for signal in PASSED {
             pass_from_now_on(signal)?;
         }
         Ok(job)
     }
 
-    /// At this time since the boot, the kernel is to kill the holder, and the guard is to kill the command.
     pub fn set_deadline(&self, deadline: Duration) -> Result<()> {
         self.deadline.set(deadline)?;
         set_timer(self.kill_timer, deadline)
@@ -107,13 +91,11 @@ impl Job {
 
     /// Has the guard kill the command now, and spares the holder.
     pub fn expire_now(&self) -> Result<()> {
-        // Zero disarms both timers. A disarmed kill timer never fires. But a disarmed shared timer reports that no time
-        // is left, which the guard takes for a deadline that has passed.
+        // A disarmed kill timer never fires, but a disarmed shared timer reports that no time is left.
         self.set_deadline(Duration::ZERO)
     }
 
-    /// Sends a signal to the guard, and continues the guard in case it is stopped. After the guard's end, nothing is
-    /// sent, because `send` ignores the pid `NO_GUARD`.
+    /// After the guard's end, nothing is sent, because `send` ignores the pid `NO_GUARD`.
     pub fn tell_guard(&self, signal: Signal) {
         HAS_SIGNALLED.store(true, SeqCst);
         send(GUARD.load(SeqCst), signal);
@@ -125,9 +107,9 @@ impl Job {
         HAS_SIGNALLED.load(SeqCst)
     }
 
-    /// The exit code of the command. `None`: some of its processes still run. Does not wait.
+    /// `None`: some processes of the command still run.
     pub fn poll_exit_code(&mut self) -> Option<i32> {
-        // Collect all children that have ended. If one of them is the guard, no more signals may go to its pid.
+        // Once the guard is collected, no more signals may go to its pid.
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             let was_guard = GUARD.compare_exchange(pid.as_raw_pid(), NO_GUARD, SeqCst, SeqCst).is_ok();
             if was_guard {
@@ -139,8 +121,7 @@ impl Job {
         let status = self.status?;
         let Some(signal) = status.terminating_signal() else { return status.exit_status() };
 
-        // The guard was killed, so the holder must kill what is left of the command. Once nothing is left, the code is
-        // the one by which a shell reports that signal.
+        // The guard was killed, so the holder must kill what is left of the command.
         let left = descendants(|pid| !self.earlier_descendants.contains(&pid));
         for process in &left {
             send(process.pid, Signal::KILL);
@@ -155,8 +136,7 @@ impl Drop for Job {
     }
 }
 
-/// The path of this program. The path in `/proc` is preferred, because it stays valid when an upgrade replaces the
-/// file.
+/// The path in `/proc` is preferred, because it stays valid when an upgrade replaces the file.
 fn own_program() -> OsString {
     const IN_PROC: &str = "/proc/self/exe";
     if std::fs::exists(IN_PROC).unwrap_or(false) {
@@ -166,8 +146,8 @@ fn own_program() -> OsString {
     }
 }
 
-/// Ends the holder with the exit code of its command. If Ctrl-C has ended the command, the holder ends by `SIGINT` too:
-/// a shell that runs `keelfs lock` in a loop leaves the loop only then.
+/// If Ctrl-C has ended the command, the holder ends by `SIGINT` too: a shell that runs `keelfs lock` in a loop leaves
+/// the loop only then.
 pub fn exit(code: i32) -> ! {
     if code == 128 + libc::SIGINT && IS_INTERRUPTED.load(SeqCst) {
         // SAFETY: the calls take only numbers.
@@ -179,11 +159,8 @@ pub fn exit(code: i32) -> ! {
     std::process::exit(code)
 }
 
-/// Installs a handler that passes this signal to the guard, unless the signal is ignored.
-///
-/// A signal of the terminal, such as that of Ctrl-C, has reached the command directly, and the guard must not send it
-/// a second time. So the guard must learn who has sent the signal. tokio's handlers do not tell that, so this installs
-/// a raw handler.
+/// Installs a handler that passes this signal to the guard. It is a raw handler, because tokio's do not tell whether
+/// the terminal has sent the signal (see [`PASSED`]).
 fn pass_from_now_on(signal: Signal) -> Result<()> {
     extern "C" fn pass(signal: libc::c_int, info: &libc::siginfo_t, _: *mut libc::c_void) {
         let is_of_terminal = info.si_code == libc::SI_KERNEL;
@@ -191,7 +168,6 @@ fn pass_from_now_on(signal: Signal) -> Result<()> {
         HAS_SIGNALLED.store(true, SeqCst);
         let guard = GUARD.load(SeqCst);
         if guard != NO_GUARD {
-            // The value that goes with the signal is 1 if the terminal has sent the signal, and otherwise 0.
             let value = libc::sigval { sival_ptr: std::ptr::without_provenance_mut(is_of_terminal.into()) };
             // SAFETY: the call is allowed in a handler, and takes only numbers.
             unsafe { libc::sigqueue(guard, signal, value) };
@@ -218,7 +194,7 @@ pub(crate) fn is_ignored(signal: Signal) -> bool {
     }
 }
 
-/// Creates a timer that sends `SIGKILL` to this process. Its clock also counts while the machine sleeps.
+/// Its clock also counts while the machine sleeps.
 fn kill_timer() -> Result<libc::timer_t> {
     let mut timer = std::ptr::null_mut();
     // SAFETY: all zeros are a valid event, and both pointers are valid.
@@ -231,7 +207,7 @@ fn kill_timer() -> Result<libc::timer_t> {
     Ok(timer)
 }
 
-/// Makes the timer expire at this time since the boot. Zero disarms it.
+/// `at` is a time since the boot. Zero disarms the timer.
 fn set_timer(timer: libc::timer_t, at: Duration) -> Result<()> {
     let it_value = libc::timespec { tv_sec: at.as_secs() as _, tv_nsec: at.subsec_nanos().into() };
     let setting = libc::itimerspec { it_interval: libc::timespec::default(), it_value };

@@ -1,4 +1,4 @@
-//! The descendants of this process, as `/proc` shows them. `keelfs lock` finds the processes of its command this way.
+//! The descendants of this process, as `/proc` shows them.
 
 use keelfs_base::proc;
 use procfs_core::FromRead;
@@ -12,15 +12,14 @@ pub struct Process {
     /// The ids of the process group and the process session. Each is 0 if it began in another pid namespace.
     pub group: i32,
     pub sid: i32,
-    /// The signal that has stopped the process. `Some(0)`: the process is stopped, but `/proc` does not show by which
-    /// signal. `None`: the process is not stopped.
+    /// `Some(0)`: the process is stopped, but `/proc` does not show by which signal.
     pub stopped_by: Option<i32>,
 }
 
 impl Process {
     pub fn read(pid: i32) -> Option<Process> {
         let stat = Stat::from_file(format!("/proc/{pid}/stat")).ok()?;
-        // The state `T` means stopped. The field for the exit code then has the signal.
+        // For a stopped process, the field for the exit code has the signal.
         let stopped_by = (stat.state == 'T').then(|| stat.exit_code.unwrap_or(0));
         Some(Process { pid, parent: stat.ppid, group: stat.pgrp, sid: stat.session, stopped_by })
     }
@@ -31,25 +30,22 @@ pub fn own_pid() -> i32 {
 }
 
 pub fn own_sid() -> i32 {
-    // To getsid(2), pid 0 means the caller.
     sid_of(0)
 }
 
-/// The id of the process session of a process.
 pub fn sid_of(pid: i32) -> i32 {
     // SAFETY: the call takes only a number.
     unsafe { libc::getsid(pid) }
 }
 
-/// Sends a signal, and ignores errors: they mean that the process has ended, or belongs to another user.
+/// Ignores errors: they mean that the process has ended, or belongs to another user.
 pub fn send(pid: i32, signal: Signal) {
     if let Some(pid) = Pid::from_raw(pid) {
         let _ = kill_process(pid, signal);
     }
 }
 
-/// The descendants of this process, each after its parent. A process for whose pid `is_included` is false is left out,
-/// together with its own descendants.
+/// Each process comes after its parent. A process that is not included is left out together with its descendants.
 pub fn descendants(is_included: impl Fn(i32) -> bool) -> Vec<Process> {
     let pids = proc::processes().map(|pid| pid as i32).filter(|pid| is_included(*pid));
     let mut all: Vec<Process> = pids.filter_map(Process::read).collect();

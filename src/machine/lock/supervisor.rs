@@ -1,9 +1,6 @@
-//! Runs a command while a lock is held: passes signals on, and ends the command when the lock is lost.
+//! The main loop of `keelfs lock`, which passes signals on, and ends the command when the lock is lost.
 //!
-//! This is the main loop of `keelfs lock`. The command runs below a second process, the *guard*, which signals and
-//! kills the command's processes on request. The [`Job`] is the handle to both.
-//!
-//! The lock is certain to be held until its *deadline*, which each renewal moves forward. If renewals fail, then:
+//! If renewals fail, then:
 //!
 //! 1. When only a sixth of the lock's lifetime is left, the lock counts as *lost*, and the command gets `SIGTERM`.
 //! 2. Shortly before the deadline, the command gets `SIGKILL`.
@@ -21,10 +18,9 @@ use std::ffi::OsString;
 use std::time::Duration;
 use tokio::signal::unix::{self, SignalKind};
 
-/// How often the lock is checked.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
-/// Runs the command, and returns its exit code. Fails if the lock was lost. `path` is that of the locked file.
+/// Returns the exit code of the command. Fails if the lock was lost.
 pub async fn supervise(
     command: &[OsString],
     lock: &Lock,
@@ -41,12 +37,11 @@ pub async fn supervise(
     let mut was_lost = false;
     loop {
         if let Some(code) = job.poll_exit_code() {
-            // This process may have been suspended beyond the deadline. Step 3 has then killed the command, and
-            // normally this process too. But process 1 of a pid namespace, as in a container, survives the timer's
-            // `SIGKILL`. It resumes here, and must report the lock as lost.
+            // Process 1 of a pid namespace survives step 3. If it was suspended beyond the deadline, it resumes here,
+            // and must report the lock as lost.
             was_lost |= since_boot() >= deadline;
             // A command that has failed or was interrupted may have abandoned changes that are still in flight. These
-            // must not take effect when another process has the lock, so the cluster is told to refuse them.
+            // must not take effect when another process has the lock.
             let may_have_given_up = code != 0 || job.was_signalled();
             drop(job);
             if may_have_given_up {
@@ -55,8 +50,8 @@ pub async fn supervise(
             return if was_lost { Err(lock_lost(lock, path, "was stopped")) } else { Ok(code) };
         }
 
-        // Once the lock is lost, the command has been told to end, and a late renewal does not extend its time. But
-        // the deadline can still become earlier, if the locked file is removed, moved or replaced.
+        // Once the lock is lost, a late renewal does not extend the command's time. But the deadline can still become
+        // earlier, if the locked file is removed, moved or replaced.
         deadline = if was_lost { deadline.min(lock.deadline()) } else { lock.deadline() };
         if !was_lost && lock.is_lost() {
             was_lost = true;
@@ -73,8 +68,7 @@ pub async fn supervise(
         timers_set.context(|| "cannot set a timer".into())?;
 
         tokio::select! {
-            // Since `Job::start`, signal handlers pass each signal directly to the guard, and `signals` gets no new
-            // ones. This branch forwards a signal that `signals` had received before those handlers were installed.
+            // This branch gets only the signals that arrived before `Job::start` installed its handlers.
             signal = signals.next() => job.tell_guard(signal),
             _ = child_events.recv() => {}
             () = tokio::time::sleep(CHECK_EVERY) => {}
@@ -82,7 +76,6 @@ pub async fn supervise(
     }
 }
 
-/// The error for a lost lock. `what` says what has become of the command.
 fn lock_lost(lock: &Lock, path: &TreePath, what: &str) -> ExitError {
     let why = if lock.is_displaced() {
         format!("the locked file {path} was removed, moved or replaced, so the command {what}")
@@ -92,8 +85,8 @@ fn lock_lost(lock: &Lock, path: &TreePath, what: &str) -> ExitError {
     ExitError::new(Exit::Unavailable, why)
 }
 
-/// Listens for the signals that are passed to the command. A signal that this process was started to ignore, as by
-/// `nohup`, stays ignored. The exception is `SIGTERM`, so that `keelfs lock` can always be asked to end.
+/// A signal that this process was started to ignore stays ignored. The exception is `SIGTERM`, so that `keelfs lock`
+/// can always be asked to end.
 pub struct PassedSignals(Vec<(Signal, unix::Signal)>);
 
 impl PassedSignals {
@@ -107,11 +100,10 @@ impl PassedSignals {
         Ok(PassedSignals(streams))
     }
 
-    /// Waits for the next of these signals.
     pub async fn next(&mut self) -> Signal {
         let waits =
             self.0.iter_mut().map(|(signal, stream)| Box::pin(async move { stream.recv().await.map(|()| *signal) }));
-        // A stream gives `None` if it can deliver no more signals. That counts as a request to end.
+        // A stream that can deliver no more signals counts as a request to end.
         let (received, ..) = select_all(waits).await;
         received.unwrap_or(Signal::TERM)
     }

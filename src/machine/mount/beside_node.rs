@@ -1,11 +1,8 @@
 //! Starts the mount that `keelfs serve --mount` asks for, and keeps it running. This code runs in the node's process.
 //! The mount is a separate process, so programs continue while the node is restarted, upgraded or removed.
 //!
-//! The mount uses its own node first and the others while that node is down. A later start of the node finds the mount
-//! again by its path and its cluster ([`Service`]), and starts it again if it has died.
-//!
-//! Problems with the mount do not affect the node: they are logged, `keelfs status` shows them, and mounting
-//! is tried again.
+//! A later start of the node finds the mount again by its path and its cluster. Problems with the mount do not affect
+//! the node: they are logged, `keelfs status` shows them, and mounting is tried again.
 
 use super::guard::hidden_by_mount;
 use super::last_session;
@@ -32,18 +29,19 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-/// The delay before a failed mount is started again: at first, and at most.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
-/// Number of lines of the mount's log that a warning quotes when the mount fails.
+/// How many lines of the mount's log a warning quotes.
 const LOG_LINES: usize = 3;
 
-/// The mount's process, which is also called its *server*: it serves the kernel's requests.
+/// The mount's process.
 enum MountServer {
-    /// The process was running already.
     Found(Daemon),
-    /// This node has started the process. `log_from`: the size of the mount's log file before this start, in bytes.
-    Started { child: Child, log_from: u64 },
+    /// `log_from`: the size of the mount's log file before this start, in bytes.
+    Started {
+        child: Child,
+        log_from: u64,
+    },
 }
 
 impl MountServer {
@@ -55,56 +53,47 @@ impl MountServer {
     }
 }
 
-/// What the node knows of its latest attempt to mount, for the node's status.
+/// The latest attempt to mount, for the node's status.
 struct LastAttempt {
-    /// The mount point. Its symlinks are resolved once an attempt has got that far.
+    /// Its symlinks are resolved once an attempt has got that far.
     path: PathBuf,
-    /// `None`: the mount's process has ended, or has not started yet.
     process: Option<MountProcess>,
-    /// Why the mount has ended, or could not be started.
     error: Option<String>,
 }
 
 impl LastAttempt {
-    /// The state of the mount now. Forgets the error of the attempt if the directory is served by now.
     fn check(&mut self) -> OwnMount {
         let mount = mounted_at(&self.path);
-        // The process of a mount announces itself, through a socket, once it answers the kernel's requests.
         if mount.as_ref().is_some_and(is_announced) {
             self.error = None;
             // If the node knows no process, somebody else has mounted the directory since the attempt.
             return self.process.map_or(OwnMount::Foreign, OwnMount::Served);
         }
-        // The process mounts at once, but answers requests and announces itself only when it has reached the cluster.
         let state = if mount.is_some() { "it has not reached the cluster yet" } else { "nothing is mounted there" };
         OwnMount::Down(self.error.clone().unwrap_or(state.into()))
     }
 }
 
-/// What to mount, and how.
 #[derive(Clone, Debug)]
 pub struct NodeMount {
-    /// The mount point, as an absolute path.
+    /// An absolute path.
     pub path: PathBuf,
     pub cluster: Uuid,
-    /// Addresses of the nodes; first that of the node beside this mount.
+    /// The mount's own node comes first.
     pub nodes: Vec<String>,
-    /// The certificate directory of the mount.
     pub keys: Option<PathBuf>,
     /// The arguments of `-o`.
     pub options: Vec<String>,
     /// `None`: the mount logs where this process does.
     pub log: Option<PathBuf>,
-    /// Where the mount [records its session](last_session), if anywhere.
+    /// Where the mount [records its session](last_session).
     pub session_file: Option<PathBuf>,
 }
 
 impl NodeMount {
-    /// Start the mount's process, which mounts at once, whether a node responds or not. First the local directory is
-    /// *closed*: it becomes inaccessible, so that programs cannot write to the local disk while nothing is mounted.
+    /// Starts the mount's process, which mounts at once, whether a node responds or not.
     pub fn start(&self) -> ExitResult<Child> {
-        // Closing the directory needs a handle to it. For an automounter's directory, that open(2) would wait for the
-        // very mount that is about to be made.
+        // For an automounter's directory, open(2) would wait for the very mount that is about to be made.
         if !is_automounted(&self.path) {
             self.close_directory()?;
         }
@@ -125,7 +114,6 @@ impl NodeMount {
         Detached { argv, variable, log: self.log.as_deref() }.start()
     }
 
-    /// Create the mount point if necessary, and [close](super::guard) it to programs while nothing is mounted.
     fn close_directory(&self) -> ExitResult {
         if points::found(&self.path) == Found::Nothing {
             std::fs::create_dir_all(&self.path)
@@ -133,29 +121,28 @@ impl NodeMount {
         }
         match points::underneath(&self.path) {
             Ok(point) => point.close(),
-            // A dead mount still covers the directory, and only root can reach below a mount. Mount anyway: closing is
-            // only a precaution, and programs cannot write to the directory while it is covered.
+            // A dead mount still covers the directory, and only root can reach below a mount. Mount anyway: programs
+            // cannot write to the directory while it is covered.
             Err(why) if points::found(&self.path) == Found::Ours => tracing::info!("{why}"),
             Err(why) => return Err(why),
         }
         Ok(())
     }
 
-    /// The process that serves the mount. `None` if no keelfs mount is at the path. So after a lazy unmount the result
-    /// is `None`, although the process of the unmounted mount may still run.
+    /// After a lazy unmount the result is `None`, although the process of the unmounted mount may still run.
     pub fn server(&self) -> Option<Daemon> {
         let path = points::absolute(&self.path).ok().filter(|path| points::found(path) == Found::Ours)?;
         Daemon::find(&Service::Mount { path, cluster: self.cluster })
     }
 
-    /// Keep the directory mounted until `stop`. If a user unmounts it, it stays unmounted until `keelfs remount` sends
-    /// SIGUSR1 to this process. `started` is notified once the mount's process runs or could not be started.
+    /// If a user unmounts the directory, it stays unmounted until `keelfs remount` sends SIGUSR1 to this process.
+    /// `started` is notified once the mount's process runs or could not be started.
     pub async fn keep(self, started: Arc<Notify>, stop: CancellationToken) {
         let hangups = self.clone().forward_hangups();
         stop.run_until_cancelled(async { tokio::join!(hangups, self.keep_mounted(&started)) }).await;
     }
 
-    /// Send each SIGHUP on to the mount. The signal asks for the certificate to be reloaded, and the mount has one too.
+    /// SIGHUP asks for the certificate to be reloaded, and the mount has one too.
     async fn forward_hangups(self) {
         let Ok(mut hangups) = signal(SignalKind::hangup()) else { return };
         while hangups.recv().await.is_some() {
@@ -167,7 +154,6 @@ impl NodeMount {
         }
     }
 
-    /// Mount, and mount again after each failure, with a growing delay.
     async fn keep_mounted(mut self, started: &Notify) {
         // Listen from the start: the signal of `keelfs remount` may arrive before this task has noticed the unmount.
         let mut remount_requests = signal(SignalKind::user_defined1());
@@ -180,18 +166,16 @@ impl NodeMount {
             let since = Instant::now();
             let ended = self.until_ended(started, &last).await;
             last.lock().process = None;
-            // The error may quote indented lines of the mount's log. Join them into one line for the status.
+            // The error may quote indented lines of the mount's log.
             last.lock().error = ended.as_ref().err().map(|why| why.message.replace("\n    ", ": "));
 
             let path = self.path.display();
-            // A mount that has worked for long starts with a short delay again.
             if since.elapsed() > RETRY_DELAY_MAX {
                 delay = RETRY_DELAY_MIN;
             }
             match ended {
-                // `Ok` has two causes: a user has unmounted the directory, or the mount's process was killed but was
-                // not a child of this node, so that its exit status is unknown. The kernel's table of mounts tells the
-                // two apart, because a killed process leaves its mount in the table.
+                // `Ok` also results if a process that was found has been killed. Unlike an unmount, that leaves the
+                // mount in the kernel's table.
                 Ok(()) if points::found(&self.path) != Found::Ours => {
                     tracing::info!("{path} was unmounted. The next start of the node mounts it again");
                     last.lock().error = Some("it was unmounted".into());
@@ -209,8 +193,7 @@ impl NodeMount {
         }
     }
 
-    /// Find the mount's process or start it, and wait until it ends. Fails if it could not be started, or has ended
-    /// with an error. Only a child has a known exit status, so the end of a process that was found always gives `Ok`.
+    /// Only a child has a known exit status, so the end of a process that was found always gives `Ok`.
     async fn until_ended(&mut self, started: &Notify, last: &Mutex<LastAttempt>) -> ExitResult {
         let mount = self.clone();
         let attempt = spawn_blocking(move || mount.find_or_start()).await.context(cannot_wait)?;
@@ -231,7 +214,7 @@ impl NodeMount {
         spawn_blocking(move || wait_for_child(child, log, log_from)).await.context(cannot_wait)?
     }
 
-    /// Finds the mount's process, or starts one. Returns it with the mount's path without symlinks.
+    /// Also returns the mount's path without symlinks.
     fn find_or_start(mut self) -> ExitResult<(PathBuf, MountServer)> {
         if let Some(parent) = self.path.parent() {
             std::fs::create_dir_all(parent).context(|| format!("cannot create {}", parent.display()))?;
@@ -244,7 +227,7 @@ impl NodeMount {
             return Ok((self.path, MountServer::Found(server)));
         }
 
-        // Warn of local files that the mount will hide. Under a dead mount or an automounter, they cannot be listed.
+        // Under a dead mount or an automounter, the local files cannot be listed.
         if points::found(&self.path) != Found::Ours
             && !is_automounted(&self.path)
             && let Some(hidden) = hidden_by_mount(&self.path)
@@ -257,8 +240,6 @@ impl NodeMount {
         Ok((self.path, MountServer::Started { child, log_from }))
     }
 
-    /// A running mount keeps its options. Log a warning if other options are wanted now, unless `keelfs remount` is
-    /// about to apply them.
     fn warn_of_other_options(&self, server: &Daemon) {
         let has = server.option("-o").unwrap_or_default();
         let wanted = self.options.join(",");
@@ -272,16 +253,12 @@ impl NodeMount {
     }
 }
 
-/// Waits for the mount's process. If the process fails, the error quotes its last output: the end of the file `log`
-/// after byte `log_from`. Without such a file, it quotes the process's last line in the journal, unless a signal has
-/// ended the process.
 fn wait_for_child(mut child: Child, log: Option<PathBuf>, log_from: u64) -> ExitResult {
     let status = child.wait().context(cannot_wait)?;
     let last_output = match (status.code(), log) {
         (Some(0), _) => return Ok(()),
         (_, Some(log)) => last_lines(&log, log_from, LOG_LINES),
         (Some(_), None) => last_line_in_journal(child.id()).unwrap_or_default(),
-        // A signal has ended the process.
         (None, None) => String::new(),
     };
     Err(ExitError::failed(format!("its process ended ({status}){last_output}")))
@@ -291,7 +268,6 @@ fn cannot_wait() -> String {
     "cannot wait for the mount's process".to_string()
 }
 
-/// The last line that a process has logged to the journal, as the end of an error message.
 fn last_line_in_journal(pid: u32) -> ExitResult<String> {
     let journal = |arguments: &[&str]| programs::run(Command::new("journalctl").args(arguments), ANSWER_TIMEOUT);
     // Wait until the journal has stored all lines that it has received.
@@ -300,7 +276,6 @@ fn last_line_in_journal(pid: u32) -> ExitResult<String> {
     Ok(format!(": {line}"))
 }
 
-/// Log, at the end of the node's process, that the mount stays.
 pub(crate) fn log_remaining(path: &Path) {
     if points::found(path) == Found::Ours {
         let path = shell_word(path);
@@ -308,8 +283,8 @@ pub(crate) fn log_remaining(path: &Path) {
     }
 }
 
-/// After the node has left its cluster, make the closed directory under the mount accessible again. The mount itself
-/// continues with the other nodes until it is unmounted.
+/// Reopens the local directory after the node has left its cluster. The mount continues with the other nodes until it
+/// is unmounted.
 pub fn release(path: &Path) {
     if let Err(why) = points::underneath(path).and_then(|point| point.reopen()) {
         tracing::warn!("{why}; run `keelfs umount {}` when the mount is no longer needed", shell_word(path));

@@ -1,7 +1,4 @@
-//! Finds the processes that hold a dead keelfs mount: one whose process has ended.
-//!
-//! For example, the process of `/srv/shared` is killed, and a new mount takes its place. A container that has a volume
-//! there still has the old mount, and gets `ENOTCONN` until it is restarted.
+//! Finds the processes that hold a *dead* mount: one whose process has ended, so that calls on it fail with `ENOTCONN`.
 //!
 //! A dead mount is hard to recognize, because it is soon unmounted lazily, to make room for the new one. The machine's
 //! table of mounts then no longer lists it, and its open files show only a device number. So each mount that root makes
@@ -9,7 +6,7 @@
 //! can hold a mount long after its process has ended. The next mount that gets the same number overwrites the record.
 //!
 //! Only a request, such as `stat`, proves that a mount is dead. But a living mount may leave that request waiting. So
-//! no request goes to an *announced* mount: one whose process shows by a socket that it runs ([`super::overlap`]).
+//! no request goes to an [announced](super::overlap) mount.
 
 use super::overlap::announced_devices;
 use super::probe::{self, Health};
@@ -23,10 +20,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The directory of the records. Each is named after a device, and contains the id of the boot and the mount point.
+/// Each record is named after a device, and contains the id of the boot and the mount point.
 pub(crate) const RECORDS: &str = "/run/keelfs-mounts";
 
-/// Leave the record of the mount at this path.
 pub fn record(path: &Path) -> io::Result<()> {
     let Some(mount) = mounted_at(path) else { return Ok(()) };
     fs::create_dir_all(RECORDS)?;
@@ -34,19 +30,19 @@ pub fn record(path: &Path) -> io::Result<()> {
     fs::write(Path::new(RECORDS).join(&mount.device), text)
 }
 
-/// The first line of a record. `/run` may be on a disk, so the records of earlier boots must be recognized.
+/// `/run` may be on a disk, so the records of earlier boots must be recognized.
 fn boot_line() -> String {
     proc::boot_id() + "\n"
 }
 
-/// The recorded mount points of this boot. A mount may be gone, and another file system may have its device by now.
+/// A recorded mount may be gone, and another file system may have its device by now.
 fn records() -> BTreeMap<Device, PathBuf> {
     let boot_line = boot_line();
     let Ok(entries) = fs::read_dir(RECORDS) else { return BTreeMap::new() };
     entries.filter_map(|entry| read_record(&entry.ok()?, &boot_line)).collect()
 }
 
-/// The device and the mount point of a record. `None` for a record of an earlier boot, which has another `boot_line`.
+/// `None` for a record of an earlier boot.
 fn read_record(entry: &fs::DirEntry, boot_line: &str) -> Option<(Device, PathBuf)> {
     let text = fs::read(entry.path()).ok()?;
     let path = OsStr::from_bytes(text.strip_prefix(boot_line.as_bytes())?);
@@ -54,13 +50,11 @@ fn read_record(entry: &fs::DirEntry, boot_line: &str) -> Option<(Device, PathBuf
     Some((device, path.into()))
 }
 
-/// The devices of the mounts that were made at this path during this boot, unless their records have been overwritten.
 pub(crate) fn recorded_at(path: &Path) -> BTreeSet<Device> {
     records().into_iter().filter(|(_, point)| point == path).map(|(device, _)| device).collect()
 }
 
-/// The devices of the *replaced* mounts: each was unmounted lazily, and a new mount has taken its path, but its process
-/// still runs.
+/// A *replaced* mount was unmounted lazily, and a new mount has taken its path, but its process still runs.
 pub(crate) fn replaced_devices() -> BTreeSet<Device> {
     let living = announced_devices();
     let mut records = records();
@@ -69,7 +63,7 @@ pub(crate) fn replaced_devices() -> BTreeSet<Device> {
         living.contains(device) && current.is_some_and(|current| current != *device)
     });
     // A replaced mount may still be mounted at another path of the machine, as through a bind mount. Nearly every
-    // process sees it there, and would be reported as its user. So leave such a mount out.
+    // process sees it there, and would be reported as its user.
     for mount in workloads::mounts_of(std::process::id()) {
         records.remove(&mount.device);
     }
@@ -80,20 +74,17 @@ pub(crate) fn replaced_devices() -> BTreeSet<Device> {
 pub struct Search {
     /// The devices to look for. `None`: those of all keelfs mounts.
     only: Option<BTreeSet<Device>>,
-    /// The devices that have a record.
     recorded: BTreeSet<Device>,
-    /// The devices of the mounts that count as living: they are announced, have answered, or have left a request
-    /// waiting. A request to a dead mount does not wait, but fails at once.
+    /// The mounts that are announced, have answered, or have left a request waiting. A request to a dead mount fails at
+    /// once.
     living: BTreeSet<Device>,
     /// The mount that this process serves. It gets no request, because a process that waits for an answer from itself
     /// could never be killed.
     own: Option<Device>,
-    /// The keelfs mounts in the namespace of this process.
     mounts_of_machine: Vec<DeviceUse>,
 }
 
 impl Search {
-    /// A search for all dead keelfs mounts.
     pub fn for_all() -> Search {
         Search {
             only: None,
@@ -104,29 +95,23 @@ impl Search {
         }
     }
 
-    /// A search for these devices only, by the process that serves the mount `own`.
     pub fn for_devices(devices: BTreeSet<Device>, own: Device) -> Search {
         Search { only: Some(devices), own: Some(own), ..Search::for_all() }
     }
 
-    /// Whether the process has a volume, an open file, a mapping or a working directory on a dead mount.
     pub fn holds_dead_mount(&mut self, pid: u32) -> bool {
         self.has_dead_volume(pid) || self.has_dead_file(pid, workloads::files_of(pid))
     }
 
-    /// Whether the process has a file open on a dead mount, and so may have lost locks or changes. A working directory
-    /// does not count, because it has neither.
+    /// Such a process may have lost locks or changes. A working directory does not count, because it has neither.
     pub fn has_dead_open_file(&mut self, pid: u32) -> bool {
         let mut files = workloads::files_of(pid);
         files.retain(|file| !file.link.ends_with("cwd"));
         self.has_dead_file(pid, files)
     }
 
-    /// Whether the process has a volume on a dead mount: an entry in the process's table of mounts that was made for
-    /// the process, as for a container.
-    ///
     /// Until a dead mount is unmounted, the machine's table has it too, and so has every copy of that table. Such an
-    /// entry only *mirrors* the machine's entry, and is no volume.
+    /// entry only mirrors the machine's entry, and is no volume.
     pub fn has_dead_volume(&mut self, pid: u32) -> bool {
         let mounts = workloads::mounts_of(pid);
         let own_mounts: Vec<_> = mounts.iter().filter(|mount| Some(mount.device) == self.own).collect();
@@ -135,8 +120,7 @@ impl Search {
             if self.living.contains(&mount.device) {
                 continue;
             }
-            // `is_dead` looks up the path `mount.link`. That path must not lead through the mount that the searching
-            // process serves (`self.own`), or this process would wait for an answer from itself.
+            // `is_dead` looks up the path `mount.link`, which must not lead through `self.own`.
             let lies_strictly_below = |own: &DeviceUse| mount.link.starts_with(&own.link) && mount.link != own.link;
             let is_below_own = own_mounts.iter().any(|own| lies_strictly_below(own));
             if !is_below_own && !mount.mirrors(&self.mounts_of_machine) && self.is_dead(mount) {
@@ -146,17 +130,13 @@ impl Search {
         false
     }
 
-    /// Whether one of these files of the process is on a dead mount.
     pub fn has_dead_file(&mut self, pid: u32, mut files: Vec<DeviceUse>) -> bool {
-        // A table of mounts says which entries are of keelfs, but a file shows only its device, which may be that of
-        // any file system. Only a record shows that the device has belonged to a keelfs mount.
+        // Only a record shows that a file's device has belonged to a keelfs mount.
         files.retain(|file| self.recorded.contains(&file.device));
-        // Another file system may have got the device number since the record was written.
         files.iter().any(|file| self.is_dead(file) && !workloads::is_other_file_system(pid, file.device))
     }
 
-    /// Whether the held file or mount is on a dead mount that this search looks for. This sends a request to the mount,
-    /// unless the mount is known to live.
+    /// Sends a request to the mount, unless the mount is known to live.
     fn is_dead(&mut self, held: &DeviceUse) -> bool {
         let is_wanted = self.only.as_ref().is_none_or(|only| only.contains(&held.device));
         if !is_wanted || self.own == Some(held.device) || self.living.contains(&held.device) {

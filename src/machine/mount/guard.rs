@@ -19,11 +19,9 @@ use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-/// The extended attribute with the former mode, in octal.
+/// In octal.
 const FORMER_MODE: &str = "user.keelfs.former-mode";
-/// How many names of hidden files a warning shows.
 const NAMES_SHOWN: usize = 3;
-/// The flags for opening a mount point.
 const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// A handle to the local directory of a mount point. The handle still reaches that directory when a mount covers it.
@@ -34,10 +32,10 @@ pub struct MountPoint {
 }
 
 impl MountPoint {
-    /// The directory at this path, which must be absolute and without symlinks. No keelfs mount may cover it.
+    /// The path must be absolute and without symlinks, and no keelfs mount may cover it.
     ///
-    /// A user other than root cannot get a handle to a closed directory, because of its mode 0. So in that case this
-    /// function first sets the mode to 0700. That mode stays until [`MountPoint::close`] or [`MountPoint::reopen`].
+    /// A user other than root cannot get a handle to a closed directory. So in that case the mode becomes 0700, until
+    /// [`MountPoint::close`] or [`MountPoint::reopen`].
     pub fn at(path: &Path) -> ExitResult<MountPoint> {
         let opened = match open(path, DIRECTORY, Mode::empty()) {
             Err(Errno::ACCESS) if is_closed(path) => {
@@ -49,9 +47,8 @@ impl MountPoint {
         Ok(MountPoint { path: path.into(), directory })
     }
 
-    /// The local directory that the mount at this path covers. The path itself leads into that mount. So this clones
-    /// the mount of the parent directory, as a bind mount would, and opens the name in the clone. The clone has none of
-    /// the mounts below the parent, so nothing covers the directory there. Only root can make such a clone.
+    /// The local directory that the mount at this path covers. A clone of the parent directory's mount has none of the
+    /// mounts below it, so nothing covers the directory there. Only root can make such a clone.
     pub fn beneath(path: &Path) -> ExitResult<MountPoint> {
         let what = || format!("cannot access the directory below the mount at {}", path.display());
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
@@ -62,7 +59,6 @@ impl MountPoint {
         Ok(MountPoint { path: path.into(), directory })
     }
 
-    /// Close the directory: set its mode to 0, and make it immutable. If a step fails, log who can still write there.
     pub fn close(&self) {
         let path = self.path.display();
         let flags = ioctl_getflags(&self.directory);
@@ -88,7 +84,6 @@ impl MountPoint {
         if geteuid().is_root() { tracing::warn!("{message}") } else { tracing::info!("{message}") }
     }
 
-    /// Save the present mode, unless an earlier call has saved one, and then set the mode to 0.
     fn save_and_clear_mode(&self) -> rustix::io::Result<()> {
         if self.former_mode().is_none() {
             let mode = fstat(&self.directory)?.st_mode & 0o7777;
@@ -97,14 +92,13 @@ impl MountPoint {
         fchmod(&self.directory, Mode::empty())
     }
 
-    /// Restore the directory, because it is no longer a mount point. Nothing changes if keelfs did not close it.
+    /// Nothing changes if keelfs has not closed the directory.
     pub fn reopen(&self) -> ExitResult {
         let Some(mode) = self.former_mode() else { return Ok(()) };
         self.restore(mode)
             .context(|| format!("cannot make the directory {} usable for programs again", self.path.display()))
     }
 
-    /// Undo the steps of [`MountPoint::close`].
     fn restore(&self, mode: Mode) -> rustix::io::Result<()> {
         if let Ok(flags) = ioctl_getflags(&self.directory)
             && flags.contains(IFlags::IMMUTABLE)
@@ -115,7 +109,7 @@ impl MountPoint {
         fremovexattr(&self.directory, FORMER_MODE)
     }
 
-    /// The mode that the directory had before it was closed. `None`: keelfs has not closed the directory.
+    /// `None`: keelfs has not closed the directory.
     fn former_mode(&self) -> Option<Mode> {
         let mut value = [0; 8];
         let length = fgetxattr(&self.directory, FORMER_MODE, &mut value[..]).ok()?;
@@ -124,8 +118,7 @@ impl MountPoint {
     }
 }
 
-/// A warning about the files that a mount on this directory would hide. `None`: the directory is empty, or cannot be
-/// read. Only root can read a closed directory.
+/// `None`: the directory is empty, or cannot be read. Only root can read a closed directory.
 pub fn hidden_by_mount(path: &Path) -> Option<String> {
     let names = fs::read_dir(path).ok()?.flatten().map(|entry| format!("{:?}", entry.file_name()));
     let mut names: Vec<_> = names.take(NAMES_SHOWN + 1).collect();
@@ -139,8 +132,8 @@ pub fn hidden_by_mount(path: &Path) -> Option<String> {
     Some(format!("{path} is not empty: the mount hides {names}{more}; these files are only on this machine"))
 }
 
-/// Whether this is a closed directory with nothing mounted on it. The mode 0 is taken as the sign of both: if a mount
-/// covered the directory, the path would show the mode of that mount's root.
+/// Whether this is a closed directory with nothing mounted on it. If a mount covered the directory, the path would show
+/// the mode of that mount's root.
 pub(crate) fn is_closed(path: &Path) -> bool {
     lstat(path).is_ok_and(|found| found.st_mode & 0o777 == 0)
 }

@@ -1,9 +1,7 @@
 //! Tells the cluster which programs on this machine are broken because they have lost a lock, changes or their mount.
 //! So `keelfs status` can name them on any machine.
 //!
-//! The facts have two sources. The mount knows which programs it has *fenced*: it refuses their calls because of such a
-//! loss. And its *restart loop*, a thread, knows which containers and services it has restarted, and which do not work
-//! yet. A report has two lists:
+//! A report has two lists:
 //!
 //! * The *affected* programs are fenced or do not work now. This list replaces that of the former report.
 //! * The *restarted* programs add to those of earlier reports. Up to [`INCIDENTS_MAX`] of them stay queued here until
@@ -21,10 +19,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long one report may take.
 const REPORT_TIME: Duration = Duration::from_secs(5);
 
-/// Polls the fenced programs and the findings of the restart loop, and reports them. Never returns.
 pub async fn follow(fences: Fences, findings: &Mutex<Findings>, proxy: Proxy) -> ! {
     let mut reporter = Reporter { proxy, reported_in: None, reported: Vec::new(), restarted: Vec::new() };
     loop {
@@ -33,9 +29,8 @@ pub async fn follow(fences: Fences, findings: &Mutex<Findings>, proxy: Proxy) ->
         let problems = findings.lock().problems.clone();
         let restarted = std::mem::take(&mut findings.lock().restarted);
 
-        // A *problem* is the restart loop's text about a container or service that does not work. The cluster has only
-        // one list for fenced programs and problems. So a problem is sent as a program, with the text as its name, and
-        // always with the harm `DeadMount`, whatever its cause.
+        // The cluster has only one list for fenced programs and the problems of the restart loop. So a problem is sent
+        // as a program, and always with the harm `DeadMount`, whatever its cause.
         let problems_as_programs = problems.into_iter().map(|name| HitProgram { name, harm: Harm::DeadMount });
         let affected = fenced.into_iter().map(|process| process.program).chain(problems_as_programs).collect();
         reporter.report(affected, restarted).await;
@@ -46,16 +41,15 @@ pub async fn follow(fences: Fences, findings: &Mutex<Findings>, proxy: Proxy) ->
 /// Remembers what the cluster knows, so that a report is sent only if something has changed.
 struct Reporter {
     proxy: Proxy,
-    /// The session of the last report, if there was one. The cluster forgets the report when that session ends.
+    /// The cluster forgets a report when its session ends.
     reported_in: Option<SessionId>,
-    /// The affected programs of the last report.
     reported: Vec<HitProgram>,
     /// The restarts that the cluster does not know yet.
     restarted: Vec<HitProgram>,
 }
 
 impl Reporter {
-    /// Sends a report, unless the cluster knows everything. After a failure, the next call tries again.
+    /// After a failure, the next call tries again.
     async fn report(&mut self, affected: Vec<HitProgram>, restarted: Vec<HitProgram>) {
         self.restarted.extend(restarted);
         // The cluster would not remember more than this anyway.
@@ -82,7 +76,6 @@ impl Reporter {
     }
 }
 
-/// Cuts a list, and each name in it, to the sizes that the cluster accepts.
 fn within_limits(programs: &[HitProgram]) -> Vec<HitProgram> {
     let shorten = |HitProgram { name, harm }: &HitProgram| HitProgram {
         name: name[..name.floor_char_boundary(PROGRAM_NAME_BYTES_MAX)].into(),

@@ -40,7 +40,7 @@ use uuid::Uuid;
 pub(super) const FILE_VARIABLE: &str = "KEELFS_SESSION_FILE";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// For the node, before it starts its mount: the recorded session, if its mount is certainly dead.
+/// For the node, before it starts its mount.
 pub fn find_dead(file: &Path, cluster: Uuid) -> Option<SessionId> {
     let Ok(text) = fs::read_to_string(file) else {
         // The newline allocates a block, so that the record fits even if the disk becomes full.
@@ -55,7 +55,7 @@ pub fn find_dead(file: &Path, cluster: Uuid) -> Option<SessionId> {
     (is_same_place && !is_locked).then_some(session)
 }
 
-/// For the mount: if a node has started it, record each of its sessions.
+/// For the mount.
 pub(super) async fn keep_recording(proxy: Proxy, cluster: Uuid) {
     let Some(file) = std::env::var_os(FILE_VARIABLE).map(PathBuf::from) else { return };
     // The locks last as long as this file is open.
@@ -73,8 +73,8 @@ pub(super) async fn keep_recording(proxy: Proxy, cluster: Uuid) {
     }
 }
 
-/// Overwrites the first line of the file. Only the node creates the file: a mount can outlive its node, and must not
-/// put files into a directory that was emptied for a new node.
+/// Only the node creates the file: a mount can outlive its node, and must not put files into a directory that was
+/// emptied for a new node.
 fn record(file: &Path, cluster: Uuid, root: &File, session: SessionId) -> Option<()> {
     lock(root, byte_of(cluster, session)).ok()?;
     let line = format!("{} {}\n", session.0, place(cluster, root)?);
@@ -101,7 +101,7 @@ fn is_locked(root: &File, offset: i64) -> io::Result<bool> {
     Ok(conflict != libc::F_UNLCK)
 }
 
-/// Calls fcntl(2) for one byte, and returns the type of lock in its result.
+/// Returns the type of lock in the result of fcntl(2).
 fn control_byte(root: &File, offset: i64, command: i32, lock_type: i32) -> io::Result<i32> {
     let mut range =
         libc::flock { l_type: lock_type as i16, l_whence: libc::SEEK_SET as i16, l_start: offset, l_len: 1, l_pid: 0 };

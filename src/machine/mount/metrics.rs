@@ -10,22 +10,16 @@ use tokio_util::sync::CancellationToken;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Where to serve the metrics of a mount with these options. `None`: nowhere.
 pub fn options(mount: &MountOptions) -> ExitResult<Option<Options>> {
     let Some(address) = mount.metrics else { return Ok(None) };
-    // `trusted: false`: if other machines can reach the address, `check` demands a password.
     let options = Options { address, password: mount.metrics_password.clone(), trusted: false };
     options.check().map_err(ExitError::usage)?;
     Ok(Some(options))
 }
 
-/// Serve the metrics as long as the process runs.
-///
-/// The port may still belong to an earlier mount: after a lazy unmount, the process of that mount lives until the last
-/// program has closed its files. The new mount must not wait for the port, so it runs this function in a separate task,
-/// which retries until the port is free.
+/// The port may still belong to an earlier mount: after a lazy unmount, its process lives until the last program has
+/// closed its files. The new mount must not wait for the port, so it runs this function in a separate task.
 pub async fn serve(options: Options, activity: Arc<Activity>) {
-    // The last logged error, so that it is not logged again at each attempt.
     let mut reported = String::new();
     loop {
         match Server::bind(&options).await {

@@ -3,18 +3,16 @@
 //!
 //! The crate `fuse` answers the kernel's requests. Everything around that is here:
 //!
-//! * **Before the mount**, [`points`] checks the mount point, and [`overlap`] the other mounts. [`guard`] makes the
-//!   directory inaccessible, so that programs cannot write to the local disk while nothing is mounted.
-//!   [`next_boot`] predicts refusals.
+//! * **Before the mount**, [`points`] checks the mount point, and [`overlap`] the other mounts. [`guard`] closes the
+//!   local directory. [`next_boot`] predicts refusals.
 //! * **The process** of a mount runs [`serving`]. Either a user starts that process, and learns the result through
 //!   [`parent`], or a node starts it and keeps it running ([`beside_node`]).
-//! * **After a failure**, programs that have lost their mount, a lock or changes need a restart. For example, when the
-//!   mount's process was killed, containers still hold the dead mount, on which every call fails. [`dead_mounts`] finds
-//!   these containers, `restarts` restarts them, and `incidents` tells the cluster. [`last_session`] finds the session
-//!   that a node's dead mount has left behind.
+//! * **After a failure**, programs that have lost their mount, a lock or changes need a restart. [`dead_mounts`] finds
+//!   those that hold a dead mount, `restarts` restarts them, and `incidents` tells the cluster. [`last_session`] finds
+//!   the session that a node's dead mount has left behind.
 //!
 //! A system call on a mount may never return, as when the cluster has no majority. So this code reads the kernel's
-//! tables where it can ([`points`], [`overlap`]), and [`probe`] makes its calls in another thread, with a time limit.
+//! tables where it can, and [`probe`] makes its calls with a time limit.
 
 pub mod beside_node;
 pub mod dead_mounts;

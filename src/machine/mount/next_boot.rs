@@ -18,18 +18,15 @@ use std::time::Duration;
 /// How long the lookup of a line's nodes may take, and then again their response.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Says that the next mount at `point` will fail.
 pub fn failure(point: &Path, why: &ExitError) -> String {
     format!("the next mount of {} will fail: {why}", shell_word(point))
 }
 
-/// A [`failure`] for each line with an invalid option.
 pub fn bad_options() -> Vec<String> {
     lines().iter().filter_map(|line| Some(failure(&line.target, &options_of(line).err()?))).collect()
 }
 
-/// A [`failure`] for each line or node's mount that overlaps another mount. Only the nodes can tell whether two
-/// lines name one cluster, so a line whose nodes do not respond is left out.
+/// Only the nodes can tell whether two lines name one cluster, so a line whose nodes do not respond is left out.
 pub async fn overlaps(local: &Local) -> Vec<String> {
     let of_node = directory_of_node(local);
     let mut lines = lines();
@@ -71,7 +68,6 @@ fn options_of(line: &FstabLine) -> ExitResult<MountOptions> {
     mount_options(&options)
 }
 
-/// `None`: the node mounts nothing.
 fn directory_of_node(local: &Local) -> Option<MountedDirectory> {
     let (_, settings) = local.settings_of_node()?;
     let options = mount_options(&settings.options).ok()?;

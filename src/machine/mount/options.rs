@@ -10,7 +10,6 @@ pub fn mount_options(argv: &[String]) -> ExitResult<MountOptions> {
     Ok(options)
 }
 
-/// The default options. All users of the machine can access a mount that root has made.
 pub fn defaults() -> MountOptions {
     MountOptions { allow_other: rustix::process::geteuid().is_root(), ..MountOptions::default() }
 }

@@ -6,12 +6,12 @@
 //! The kernel's table of mounts does not say which cluster and directory a mount shows, and asking a mount may block.
 //! So the process of each mount *announces* that: it holds an abstract Unix socket named `keelfs/DEVICE/DIRECTORY`.
 //! `DIRECTORY` consists of hashes of the cluster's id and of the mounted path. `DEVICE` is the mount's device number,
-//! such as `0:52`, by which other processes find the mount point in the kernel's table.
+//! such as `0:52`.
 //!
-//! Nobody sends to the socket. Other processes only read its name in `/proc/net/unix`. The socket vanishes with its
-//! process, so it also shows that the mount's process runs, and answers the kernel. A mount that still waits for its
-//! cluster has only a *claim*: a socket whose name begins with `keelfs-claim` instead. A mount whose directory was
-//! moved claims the new path too.
+//! Other processes only read the socket's name in `/proc/net/unix`. The socket vanishes with its process, so it also
+//! shows that the mount's process runs, and answers the kernel. A mount that still waits for its cluster has only a
+//! *claim*: a socket whose name begins with `keelfs-claim` instead. A mount whose directory was moved claims the new
+//! path too.
 //!
 //! `/proc/net/unix` is parsed by hand, because the crate procfs fails if any socket has a name that is not UTF-8.
 
@@ -31,13 +31,12 @@ use xxhash_rust::xxh3::xxh3_64;
 /// How many components of a path are announced, because the name of a socket has only 107 bytes. Directories that
 /// differ only deeper than this count as the same.
 const DEPTH_MAX: usize = 12;
-/// The first parts of the names of sockets.
 const ANNOUNCEMENT: &str = "keelfs";
 const CLAIM: &str = "keelfs-claim";
 /// The `DIRECTORY` of a mount with the option `nosharecache`. No hash begins like this, so no other mount is refused
-/// because of this one, whichever of the two is made first.
+/// because of this one.
 const OVERLAPS_NOTHING: &str = "nosharecache";
-/// How long a mount waits while another one is being made. The limit keeps a stopped process from blocking all mounts.
+/// Keeps a stopped process from blocking all mounts.
 const MOUNTING_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -48,7 +47,6 @@ pub struct MountedDirectory {
     /// The `DIRECTORY` in the socket's name: a short hash of the cluster's id, followed by one for each component of
     /// the path. So the text for a directory begins with the text for its parent.
     hashed_path: String,
-    /// The mount point.
     at: PathBuf,
     /// Two read-only mounts can destroy nothing, and so may overlap.
     is_read_only: bool,
@@ -61,7 +59,6 @@ impl MountedDirectory {
         MountedDirectory { cluster, hashed_path, at: at.into(), is_read_only: false }
     }
 
-    /// The same mount after its directory was moved to `path`.
     pub(super) fn moved_to(&self, scope: &[u8], path: &[u8]) -> MountedDirectory {
         MountedDirectory { hashed_path: hashed_path(self.cluster, scope, path), ..self.clone() }
     }
@@ -72,12 +69,11 @@ impl MountedDirectory {
         self.hashed_path != OVERLAPS_NOTHING && self.hashed_path != hashed_path(self.cluster, b"", b"")
     }
 
-    /// The devices of all mounts of this cluster, except those with `nosharecache`.
+    /// Mounts with `nosharecache` are left out.
     pub(super) fn devices_of_cluster(&self) -> Vec<Device> {
         self.moved_to(b"", b"").overlapping_devices()
     }
 
-    /// The same directory for a mount with these options.
     pub fn with_options(self, options: &MountOptions) -> MountedDirectory {
         let directory = MountedDirectory { is_read_only: options.read_only, ..self };
         if options.may_overlap { directory.allowing_overlaps() } else { directory }
@@ -105,13 +101,11 @@ impl MountedDirectory {
         self.socket(ANNOUNCEMENT)
     }
 
-    /// Fails if a mount overlaps this one, other than those with the `ignored` devices.
     fn check(&self, ignored: &[Device]) -> ExitResult {
         self.overlapping_point(ignored).map_or(Ok(()), |other| Err(refusal(&other)))
     }
 
-    /// The point of a mount that overlaps this one. The private mount of another user does not count, because this
-    /// user's programs cannot reach it. Nor do the `ignored` devices.
+    /// The private mount of another user does not count, because this user's programs cannot reach it.
     pub(super) fn overlapping_point(&self, ignored: &[Device]) -> Option<PathBuf> {
         let devices = self.overlapping_devices();
         let user = rustix::process::geteuid().as_raw();
@@ -149,7 +143,6 @@ impl MountedDirectory {
         if !is_harmless && self.overlaps(&other.hashed_path) { Err(refusal(&other.at)) } else { Ok(()) }
     }
 
-    /// Whether this directory contains the directory with the hashed path `other`, or is contained in it.
     fn overlaps(&self, other: &str) -> bool {
         let is_nested = self.hashed_path.starts_with(other) || other.starts_with(&self.hashed_path);
         is_nested && other != OVERLAPS_NOTHING
@@ -176,11 +169,10 @@ impl MountedDirectory {
 fn hashed_path(cluster: Uuid, scope: &[u8], path: &[u8]) -> String {
     let components = [components(scope), components(path)].concat();
     let parts = [&cluster.as_bytes()[..]].into_iter().chain(components.into_iter().take(DEPTH_MAX));
-    // Keep the top 24 bits of each hash, as six hex digits.
     parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect()
 }
 
-/// The names in a path, which has no symbolic links.
+/// The path must have no symbolic links.
 fn components(path: &[u8]) -> Vec<&[u8]> {
     let mut names = Vec::new();
     for component in path.split(|byte| *byte == b'/') {
@@ -205,14 +197,13 @@ fn refusal(other: &Path) -> ExitError {
     ))
 }
 
-/// The two parts of the name of a mount's socket.
 struct Announcement<'a> {
     device: Device,
     hashed_path: &'a str,
 }
 
 impl Announcement<'_> {
-    /// Parses a line of `/proc/net/unix`. `None`: it is another socket than of this `kind`.
+    /// Parses a line of `/proc/net/unix`.
     fn parse<'a>(line: &'a str, kind: &str) -> Option<Announcement<'a>> {
         let (_, name) = line.split_once(&format!(" @{kind}/"))?;
         let (device, hashed_path) = name.split_once('/')?;
@@ -220,20 +211,20 @@ impl Announcement<'_> {
     }
 }
 
-/// Whether the process of this mount holds its socket. Sockets in other network namespaces cannot be seen.
+/// Sockets in other network namespaces cannot be seen.
 pub fn is_announced(mount: &table::MountEntry) -> bool {
     mount.device_numbers().is_some_and(|device| announced_devices().contains(&device))
 }
 
-/// The devices of all mounts whose process holds its socket, also of those that were unmounted lazily.
+/// Includes the mounts that were unmounted lazily.
 pub fn announced_devices() -> BTreeSet<Device> {
     let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
     let device = |line: &str| Some(Announcement::parse(line, ANNOUNCEMENT)?.device);
     String::from_utf8_lossy(&sockets).lines().filter_map(device).collect()
 }
 
-/// Whether process `pid` serves the mount, which is so if it holds the mount's socket. The command line of the process
-/// would not be enough: after a lazy unmount, several processes name the same mount point.
+/// Whether process `pid` holds the mount's socket. Its command line would not be enough: after a lazy unmount, several
+/// processes name the same mount point.
 pub fn is_served_by(mount: &table::MountEntry, pid: u32) -> bool {
     let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
     let name = format!(" @{ANNOUNCEMENT}/{}/", mount.device);

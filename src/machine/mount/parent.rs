@@ -1,19 +1,16 @@
-//! How the process of a mount reports its progress to the process that has started it.
+//! How the process of a mount reports its progress to its *parent*, the process that has started it.
 //!
-//! mount(8) must return once the directory is usable, but a process must stay to serve the mount. So the process that
-//! the user has started, the *parent*, starts the *serving process*, and waits for its reports. For example, the parent
-//! gets `Waiting` while no node responds, and then `Mounted`, upon which it exits. This file runs in the serving
-//! process.
-//!
-//! A node also starts a serving process, but does not wait for reports, and so gets none.
+//! mount(8) must return once the directory is usable, but a process must stay to serve the mount. So the parent starts
+//! the *serving process*, and waits for its reports. A node also starts a serving process, but does not wait for
+//! reports, and so gets none.
 
 use crate::console::raw;
 use crate::error::{Context, ExitError, ExitResult};
 use crate::process::children::detach_from_terminal;
 use serde::{Deserialize, Serialize};
 
-/// A progress report: one line of JSON on the standard output of the serving process. The two processes may be of
-/// different builds, so the names of the variants must not change.
+/// One line of JSON on the standard output of the serving process. The two processes may be of different builds, so the
+/// names of the variants must not change.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum MountProgress {
     Mounted,
@@ -21,14 +18,11 @@ pub enum MountProgress {
     Waiting(String),
     /// Not mounted yet, for this reason. The serving process continues to try, and the parent need not wait.
     Leaving(String),
-    /// The serving process ends without a mount, for this reason.
     Failed(String),
 }
 
-/// The process that started this one, if it waits for progress reports.
 #[derive(Debug)]
 pub struct Parent {
-    /// Whether the parent still reads reports.
     waits: bool,
 }
 
@@ -37,22 +31,18 @@ impl Parent {
         Parent { waits }
     }
 
-    /// Report why there is no mount yet.
     pub fn waiting(&self, why: &str) -> ExitResult {
         if self.waits { send(&MountProgress::Waiting(why.into())) } else { Ok(()) }
     }
 
-    /// Report that the mount is ready. This is the last report.
     pub fn mounted(&mut self) -> ExitResult {
         self.leave(&MountProgress::Mounted)
     }
 
-    /// Report that there is no mount yet, and that this process continues to try. This is the last report.
     pub(crate) fn stop_waiting(&mut self, why: &str) -> ExitResult {
         self.leave(&MountProgress::Leaving(why.into()))
     }
 
-    /// Report why this process ends without a mount.
     pub fn failed(&self, error: &ExitError) {
         if self.waits {
             // A failure to send does not matter, because the mount's log has the error too.
@@ -60,14 +50,14 @@ impl Parent {
         }
     }
 
-    /// Send the last report, and make this process independent of the parent. Later calls do nothing.
+    /// Sends the last report. Later calls do nothing.
     fn leave(&mut self, progress: &MountProgress) -> ExitResult {
         if !self.waits {
             return Ok(());
         }
         self.waits = false;
-        // So far, this process has shared the parent's process group, so that a signal to that group, such as that of
-        // Ctrl-C, has ended both processes. From now on, this process must outlive the parent.
+        // So far, this process has shared the parent's process group, so that Ctrl-C has ended both. From now on, it
+        // must outlive the parent.
         detach_from_terminal()?;
         send(progress)
     }

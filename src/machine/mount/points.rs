@@ -1,12 +1,6 @@
 //! Mount points: what is mounted on them, how to prepare them and how to unmount.
 //!
-//! For example, before a mount at `/srv/shared`, [`prepare`] removes a *dead* mount: one that a killed process has left
-//! in the kernel's table.
-//!
-//! The local directory under a mount is usually *closed*: the [guard](super::guard) has made it inaccessible, so that
-//! programs cannot write to the local disk while nothing is mounted. After an unmount, [`release`] can reopen it.
-//!
-//! Only mounts of type `fuse.keelfs` are ever unmounted. Mounts of other file systems are never changed.
+//! Only mounts of type `fuse.keelfs` are ever unmounted.
 
 use super::guard::{MountPoint, is_closed};
 use super::probe::{Health, health};
@@ -30,12 +24,10 @@ pub enum Found {
     Nothing,
     /// A keelfs mount, alive or dead.
     Ours,
-    /// A mount of another file system.
     Foreign,
 }
 
-/// What is mounted on `path`, which must be absolute and without symlinks. The path itself is not accessed, because a
-/// dead mount would fail with ENOTCONN.
+/// `path` must be absolute and without symlinks. It is not accessed, because a dead mount would fail with ENOTCONN.
 pub fn found(path: &Path) -> Found {
     match mounted_at(path) {
         None => Found::Nothing,
@@ -53,15 +45,15 @@ pub fn absolute(path: &Path) -> ExitResult<PathBuf> {
     };
     let at = parent.canonicalize().context(what)?.join(name);
     match found(&at) {
-        // The last name may be a symlink too. If it does not exist, the path stays as it is.
+        // The last name may be a symlink too.
         Found::Nothing => Ok(at.canonicalize().unwrap_or(at)),
-        // A mount point is no symlink, so the mount need not be accessed.
+        // A mount point is no symlink.
         Found::Ours | Found::Foreign => Ok(at),
     }
 }
 
-/// Make the queued changes of a mount with `write-behind` durable. Other mounts queue nothing, and get no request,
-/// because a request would wait for a majority. A dead mount (ENOTCONN) has nothing left to send, and counts as synced.
+/// Makes the queued changes of a mount with `write-behind` durable. Other mounts get no request, because it would wait
+/// for a majority. A dead mount has nothing left to send, and counts as synced.
 pub fn sync(path: &Path) -> std::io::Result<()> {
     if !mounted_at(path).is_some_and(|entry| entry.has("write-behind")) {
         return Ok(());
@@ -101,7 +93,6 @@ pub fn prepare(path: &Path) -> ExitResult<Option<MountPoint>> {
     MountPoint::at(path).map(Some)
 }
 
-/// Fails unless this user can make FUSE mounts.
 pub(crate) fn check_fuse() -> ExitResult {
     if !Path::new(DEVICE).exists() {
         return Err(ExitError::failed(
@@ -129,13 +120,11 @@ pub(crate) fn check_fuse() -> ExitResult {
 /// What becomes of the directory under a mount that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Afterwards {
-    /// Programs can use it as an ordinary directory again.
     Open,
     /// It stays closed, if it was.
     Unchanged,
 }
 
-/// Unmount a keelfs mount. Fails if another file system is mounted there, or if the path is no mount point.
 pub fn release(path: &Path, how: Unmount, afterwards: Afterwards) -> ExitResult {
     match found(path) {
         Found::Ours if afterwards == Afterwards::Unchanged => detach(path, how),
@@ -156,9 +145,8 @@ pub fn release(path: &Path, how: Unmount, afterwards: Afterwards) -> ExitResult 
 }
 
 /// Like [`release`], but the mount first sends its last changes, unless `is_lazy`. If that takes too long, nothing is
-/// unmounted. If the mount has lost changes (EIO), it is unmounted, and then this fails too.
+/// unmounted. If the mount has lost changes, it is unmounted, and then this fails too.
 pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> ExitResult {
-    // Only two errors of the sync matter below: ETIMEDOUT and EIO. After any other error, the unmount simply proceeds.
     let sync_errno = if is_lazy { None } else { sync(dir).err().and_then(|error| error.raw_os_error()) };
     if sync_errno == Some(libc::ETIMEDOUT) {
         let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, \
@@ -166,12 +154,10 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> Ex
         return Err(ExitError::new(Exit::Unavailable, format!("cannot unmount {}: {why}", dir.display())));
     }
 
-    // A mount with write-behind keeps a *queue marker*: a file that lists the programs whose changes are queued or were
-    // lost. The next mount at this path reads the marker, and keeps failing the calls of programs that lost changes.
-    //
-    // A clean unmount of a running mount is the user's way to clear those errors, so it removes the marker. The marker
-    // of a dead or lazily unmounted mount must stay: that mount may have unreported losses. A running mount shows
-    // itself by a lock on its marker. The unmount ends that lock, so the markers are selected before it.
+    // A clean unmount of a running mount is the user's way to clear the errors of programs that have lost changes, so
+    // it removes the queue marker. The marker of a dead or lazily unmounted mount must stay: that mount may have
+    // unreported losses. A running mount shows itself by a lock on its marker. The unmount ends that lock, so the
+    // markers are selected before it.
     let mut obsolete_markers = ForeignMarker::all(dir);
     obsolete_markers.retain(|marker| !is_lazy && marker.is_locked());
     release(dir, if is_lazy { Unmount::Lazy } else { Unmount::Clean }, afterwards)?;
@@ -199,7 +185,6 @@ pub(crate) fn underneath(path: &Path) -> ExitResult<MountPoint> {
     if found(path) == Found::Ours { MountPoint::beneath(path) } else { MountPoint::at(path) }
 }
 
-/// Make the directory usable for programs, if nothing is mounted on it.
 pub(crate) fn reopen(path: &Path) {
     if found(path) == Found::Nothing
         && path.exists()
@@ -209,7 +194,7 @@ pub(crate) fn reopen(path: &Path) {
     }
 }
 
-/// Unmount, and leave the directory as it is.
+/// Unmounts, and leaves the directory as it is.
 pub(crate) fn detach(path: &Path, how: Unmount) -> ExitResult {
     let is_unmounted = try_unmount(path, how).context(|| format!("cannot unmount {}", path.display()))?;
     if is_unmounted { Ok(()) } else { Err(busy(path)) }
@@ -223,7 +208,6 @@ fn busy(path: &Path) -> ExitError {
     ))
 }
 
-/// Whether keelfs is mounted at exactly this path, and responds.
 pub(crate) fn is_usable(mount: &Path) -> bool {
     let path = absolute(mount);
     path.is_ok_and(|path| found(&path) == Found::Ours && health(&path) == Health::Responds)

@@ -17,16 +17,13 @@ use std::time::{Duration, Instant};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The requests that are still waiting, by path and device. While a request waits, no second request is made for that
-/// path and device, and the mount counts as silent. Otherwise, during an outage, each call of [`health_on`] would leave
-/// one more thread waiting.
+/// While a request waits, no second one is made for that path and device. Otherwise, during an outage, each call of
+/// [`health_on`] would leave one more thread waiting.
 static UNANSWERED: Mutex<BTreeSet<(PathBuf, Option<Device>)>> = Mutex::new(BTreeSet::new());
 
-/// What a request to a mount has shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
     Responds,
-    /// The process that served the mount has ended (ENOTCONN).
     Dead,
     /// It did not respond in time: its process is paused, or the cluster has no majority.
     Silent,
@@ -38,19 +35,18 @@ pub enum Health {
     Unreachable,
 }
 
-/// Whether the path is in a mount of keelfs, and can be used. The path must have no symbolic links, because its
-/// ancestors are compared with the mount points in the kernel's table.
+/// The path must have no symbolic links, because its ancestors are compared with the mount points in the kernel's
+/// table.
 pub(crate) fn works(path: &Path) -> bool {
     let mount = path.ancestors().find_map(mounted_at).filter(MountEntry::is_ours);
     mount.is_some_and(|mount| health_on(path, mount.device_numbers()) == Health::Responds)
 }
 
-/// Asks the mount that contains this path for the path's attributes.
 pub fn health(path: &Path) -> Health {
     health_on(path, None)
 }
 
-/// Like [`health`]. If a device is given and the path leads to another one, the result is [`Health::Unreachable`].
+/// If the path leads to another device than the given one, the result is [`Health::Unreachable`].
 pub(crate) fn health_on(path: &Path, device: Option<Device>) -> Health {
     let request = (path.to_owned(), device);
     let is_only_request = UNANSWERED.lock().insert(request.clone());
@@ -84,7 +80,7 @@ pub fn health_by_child(path: &Path, device: Option<Device>) -> Health {
     }
 }
 
-/// Waits for a child whose exit code is an error number.
+/// The child's exit code is an error number.
 fn result_of(child: Pid) -> Result<(), Errno> {
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
     loop {
@@ -111,20 +107,18 @@ fn health_of(result: Result<(), Errno>) -> Health {
     }
 }
 
-/// Fails with EXDEV if the file is not on `device`, and with ESTALE if it is deleted.
 fn request_attributes(path: impl rustix::path::Arg, device: Option<Device>) -> Result<(), Errno> {
     // Both calls below use one handle, so that they reach the same file system even if something is mounted meanwhile.
     let handle = open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let stat = |how, fields| statx(&handle, "", AtFlags::EMPTY_PATH | how, fields);
 
-    // Check the device from the kernel's cache, without a request to the mount.
     let cached = stat(AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
     if device.is_some_and(|device| device != (cached.stx_dev_major, cached.stx_dev_minor)) {
         return Err(Errno::XDEV);
     }
     // Force a request: for some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
     let links = stat(AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS)?.stx_nlink;
-    // A path can still lead to a deleted file, for example if the file is the source of a bind mount. The file then has
-    // no links. Once the cluster has deleted the file's inode too, the mount replies ESTALE.
+    // A path can still lead to a deleted file, for example if the file is the source of a bind mount. Once the cluster
+    // has deleted the file's inode too, the mount itself replies ESTALE.
     if links == 0 { Err(Errno::STALE) } else { Ok(()) }
 }

@@ -1,15 +1,10 @@
 //! `keelfs nightly run`: one run of the nightly backup.
 //!
 //! A run takes the cluster's lock for backups, writes the next archive, verifies it, and only then deletes old chains.
-//! So a run that fails to save deletes no backup. A *chain* is a full backup with the incremental backups that continue
-//! it.
+//! So a run that fails to save deletes no backup.
 //!
 //! For example, two machines share a directory, and their timers start at once. The second machine waits for the lock.
 //! With `--if-due` it then finds the recent archive of the first, and makes none of its own.
-//!
-//! The [`Plan`] has the settings, and the [`Series`] lists the archives in the directory. The outcome of a
-//! run is stored twice: in a local file for `keelfs doctor` ([`LastRun`]), and in the cluster's record of this machine
-//! for `keelfs status` ([`report`]).
 
 use super::report::{report, report_to};
 use super::settings::{self, LastRun};
@@ -27,17 +22,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
 
-/// How long to wait for the lock while another machine makes its backup. This outlasts a run that systemd has started,
-/// because systemd ends such a run after 23 hours.
+/// Outlasts another machine's run, which systemd ends after 23 hours.
 const LOCK_WAIT: Duration = Duration::from_secs(24 * 3600);
 
-/// What a run has done.
 pub struct RunOutcome {
-    /// The newest archive in the directory.
     pub newest: PathBuf,
-    /// This run has made that archive. If not, no backup was due.
+    /// This run has made the newest archive. If not, no backup was due.
     pub is_own: bool,
-    /// The number of archives that this run has deleted.
     pub deleted: usize,
 }
 
@@ -58,7 +49,6 @@ pub async fn run(options: &RunOptions<'_>) -> ExitResult<RunOutcome> {
     let mut last_run = LastRun::load();
     let done = with_lock(options, &mut plan, &mut last_run).await;
 
-    // Record the outcome on this machine, and a failure in the cluster too, before any error is returned.
     last_run.failure = done.as_ref().err().map(|error| error.message.clone());
     let last_run_saved = last_run.save();
     if done.is_err()
@@ -71,11 +61,9 @@ pub async fn run(options: &RunOptions<'_>) -> ExitResult<RunOutcome> {
     Ok(outcome)
 }
 
-/// Makes the backup while this machine holds the lock. `plan` is that of this machine, and gives way to that of the
-/// directory.
+/// `plan` is that of this machine, and gives way to that of the directory.
 async fn with_lock(options: &RunOptions<'_>, plan: &mut Plan, last_run: &mut LastRun) -> ExitResult<RunOutcome> {
-    // Try the directory before taking the lock: a machine whose directory hangs must not keep the others waiting. If
-    // the directory cannot be opened, its file system may not be mounted, so mount that and try again.
+    // Try the directory before taking the lock: a machine whose directory hangs must not keep the others waiting.
     if Series::open(&plan.directory).is_err() {
         settings::mount_missing(&plan.directory)?;
         Series::open(&plan.directory)?;
@@ -93,11 +81,10 @@ async fn with_lock(options: &RunOptions<'_>, plan: &mut Plan, last_run: &mut Las
         // That would mislead if the backup directory is full, so the run's error is passed inside `Ok`.
         Ok(done)
     };
-    // A run takes long. `with_all_nodes` gives it a client that knows all members, and so can change to another node.
     remote.with_all_nodes(work).await?
 }
 
-/// Replaces this machine's plan with that of its directory. A directory without a plan gets one in [`LockedRun::run`].
+/// A directory without a plan gets one in [`LockedRun::run`].
 fn adopt_stored_plan(plan: &mut Plan) -> ExitResult {
     let Some(stored) = Plan::stored_in(&plan.directory)? else { return Ok(()) };
     // Somebody may have raised `keep` only here: with an editor, or with a release that stores no plan.
@@ -111,7 +98,6 @@ fn modified(file: &Path) -> Option<SystemTime> {
     file.metadata().and_then(|found| found.modified()).ok()
 }
 
-/// A run that holds the lock.
 struct LockedRun<'a> {
     remote: &'a Remote,
     plan: &'a Plan,
@@ -124,7 +110,6 @@ impl LockedRun<'_> {
         let mut series = Series::open(&self.plan.directory)?;
         let cluster = self.remote.cluster().await?;
         check_cluster(&series, cluster)?;
-        // Archives name the saved directory by its path in the whole tree: `/`, unless the certificate is scoped.
         let saved_path = self.remote.whole_path(&TreePath::root());
         if let Some(newest) = series.archives.last()
             && options.if_due
@@ -156,7 +141,6 @@ impl LockedRun<'_> {
         Ok(RunOutcome { newest: new.path, is_own: true, deleted })
     }
 
-    /// Whether `newest` is a recent backup of `path` in `cluster`, and so makes this run needless.
     fn can_skip_after(&self, newest: &Archive, last_run: &LastRun, cluster: Uuid, path: &str) -> bool {
         // This machine's own last archive does not count: `--if-due` only keeps several machines from making the same
         // night's backup.
@@ -164,22 +148,18 @@ impl LockedRun<'_> {
         if is_own || !self.plan.is_recent(newest, SystemTime::now()) {
             return false;
         }
-        // An archive starts with a description of what was saved.
         start_of(&newest.path).is_ok_and(|start| start.cluster == cluster && start.path == path)
     }
 
-    /// Continue the newest chain, or begin a new one.
     async fn save_next(&self, series: &Series, cluster: Uuid) -> ExitResult<Archive> {
         let root = TreePath::root();
         let records = Records::load(self.tree).await.map_err(|failure| ExitError::call("back up", &root, &failure))?;
         let subject = Subject { cluster, path: self.remote.whole_path(&root), records };
 
-        // The base is the archive that the new one continues. A full backup has none.
         let (base, is_full_backup_due) = match self.plan.base(series, &subject, &mut verify_progress()) {
             Ok(Some(base)) => (Some(base), false),
             // There is no chain yet, or the newest chain has all its planned increments.
             Ok(None) => (None, true),
-            // The newest chain cannot be continued, so a new chain begins before it is due.
             Err(why) => {
                 warn(&format!("{why}; a full backup begins a new chain"));
                 (None, false)
@@ -190,18 +170,16 @@ impl LockedRun<'_> {
             Err(error) => error,
         };
 
-        // The backup has failed, perhaps because an extra chain fills the directory. The advised size has space for
-        // only `keep` chains and one more full backup. But an extra chain is kept if one of the newest chains is
-        // damaged, or if they cover too few days, as after `--full` has cut a chain *short*.
-        //
-        // Old chains are deleted only after a successful backup, so the failure would repeat each night.
+        // The backup may have failed because an extra chain fills the directory: the advised size has space for only
+        // `keep` chains and one more full backup. An extra chain is kept if one of the newest chains is damaged, or if
+        // they cover too few days. Old chains are deleted only after a successful backup, so the failure would repeat
+        // each night.
         let has_extra_chains = series.chains().len() > self.plan.keep as usize;
         if !has_extra_chains {
             return Err(error);
         }
         // An incremental backup is smaller, and may still fit. It also lets the newer chains cover more days, until the
-        // extra chain can go. The newest chain already has all its planned increments, so look for a base with a plan
-        // that allows longer chains.
+        // extra chain can go.
         if is_full_backup_due
             && let Ok(Some(base)) = self.plan.with_longest_chains().base(series, &subject, &mut verify_progress())
         {
@@ -216,7 +194,7 @@ impl LockedRun<'_> {
         Err(error)
     }
 
-    /// Write and verify an archive that continues `base`. Without a base, this makes a full backup.
+    /// Without a `base`, this makes a full backup.
     async fn save(&self, series: &Series, base: Option<PathBuf>) -> ExitResult<Archive> {
         let is_full = base.is_none();
         let archive = series.next_archive(SystemTime::now(), is_full);
@@ -230,7 +208,6 @@ impl LockedRun<'_> {
             compression: Compression::Zstd,
         };
         backup::of_cluster(self.remote, job).await?;
-        // The archive gets its final name only if it can be read back, and this machine still has the lock.
         destination.keep_if(|written| {
             check_intact(&verify::of_file(written, &mut verify_progress())?)?;
             self.check_lock()
@@ -238,7 +215,7 @@ impl LockedRun<'_> {
         Ok(archive)
     }
 
-    /// Delete the old chains that the plan does not keep. Returns the number of deleted archives.
+    /// Returns the number of deleted archives.
     fn prune(&self, series: &Series) -> ExitResult<usize> {
         let Pruning { surplus, damage } = self.plan.pruning(series, &mut verify_progress());
         for why in damage {

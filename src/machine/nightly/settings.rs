@@ -1,9 +1,7 @@
 //! What this machine knows of its nightly backup: the settings and the last run, each in a local file, and the health
 //! of the backup, which `keelfs doctor` reports.
 //!
-//! The settings are a [`Plan`], which names the backup directory, and says how often backups are made and how many
-//! stay. If that directory has a plan of its own, its values hold. The [`Series`] lists the archives in that directory.
-//! A *chain* is a full backup and the incremental backups that continue it.
+//! The settings are a [`Plan`]. If the backup directory has a plan of its own, its values hold.
 
 use crate::console::shell_word;
 use crate::error::{Context, ExitError, ExitResult};
@@ -24,25 +22,22 @@ use std::time::{Duration, SystemTime};
 pub const SETTINGS: &str = "/etc/keelfs/nightly.toml";
 pub const TIMER: &str = "keelfs-nightly.timer";
 const LAST_RUN: &str = "/var/lib/keelfs-nightly.json";
-/// How long to wait for the mount of the backup directory. systemd itself gives a mount 90 seconds.
+/// systemd itself gives a mount 90 seconds.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The outcome of this machine's last run.
 #[derive(Default, Serialize, Deserialize)]
 pub struct LastRun {
     /// The newest archive that this machine has made. It is from an earlier run if the last run has made none.
     pub archive: Option<PathBuf>,
-    /// The error message, if the run has failed.
     pub failure: Option<String>,
 }
 
-/// The health of the nightly backup, for `keelfs doctor`: what was found, and what to do about a problem.
 pub enum NightlyHealth {
     Good(String),
     Bad { found: String, advice: String },
 }
 
-/// Reads the settings. `None`: there are none, so the nightly backup is off.
+/// `None`: the nightly backup is off.
 pub fn load() -> ExitResult<Option<Plan>> {
     let what = || format!("cannot use {SETTINGS}");
     match fs::read_to_string(SETTINGS) {
@@ -76,7 +71,6 @@ pub fn remove() -> ExitResult {
 }
 
 impl LastRun {
-    /// If the file is missing, this machine has made no backup. If it is unreadable, the last run counts as failed.
     pub fn load() -> LastRun {
         let loaded = fs::read(LAST_RUN).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
         loaded.unwrap_or_else(|why| {
@@ -99,13 +93,11 @@ pub fn missing_mount(directory: &Path) -> Option<PathBuf> {
     points.filter(|point| directory.starts_with(point)).find(|point| table::mounted_at(point).is_none())
 }
 
-/// Mounts the file system of the backup directory, if `/etc/fstab` lists it and it is not mounted. That happens if the
-/// file server was down when this machine booted, because systemd tries a line of `/etc/fstab` only once.
+/// The file server may have been down when this machine booted, and systemd tries a line of `/etc/fstab` only once.
 pub(crate) fn mount_missing(directory: &Path) -> ExitResult {
     let Some(point) = missing_mount(directory) else { return Ok(()) };
-    // Under systemd, the nightly backup runs as a service, and systemd ends all processes of a service when the service
-    // ends. If this ran `mount`, that would include the process of a FUSE mount. `systemctl start MOUNT_POINT` makes
-    // the mount in a unit of its own instead.
+    // systemd ends all processes of the nightly backup's service when that ends. If this ran `mount`, that would
+    // include the process of a FUSE mount.
     let mut command;
     if manager::has_systemd() {
         command = Command::new("systemctl");
@@ -117,13 +109,13 @@ pub(crate) fn mount_missing(directory: &Path) -> ExitResult {
     mounted.map(drop).context(|| format!("cannot use {}: {} is not mounted", directory.display(), point.display()))
 }
 
-/// The shell command that turns the timer on again, as advice for the user. `None`: the timer runs, or this machine has
-/// no systemd or no such timer, and so uses cron.
+/// The command that turns the timer on again. `None`: the timer runs, or this machine has no such timer, and so uses
+/// cron.
 fn command_for_timer() -> ExitResult<Option<String>> {
     if !manager::has_systemd() {
         return Ok(None);
     }
-    // This property says whether the timer starts at boot, and is empty if the timer is not installed.
+    // This property is empty if the timer is not installed.
     let at_boot = manager::property(TIMER, "UnitFileState")?;
     let has_unit = !at_boot.is_empty();
     let is_on = at_boot == "enabled" && manager::property(TIMER, "ActiveState")? == "active";
@@ -133,8 +125,7 @@ fn command_for_timer() -> ExitResult<Option<String>> {
     Ok(Some(manager::enabling_command(TIMER, &at_boot)))
 }
 
-/// Finds the first problem of the nightly backup, if it has one. `None`: the nightly backup is off. This blocks while
-/// the backup directory does not respond.
+/// `None`: the nightly backup is off. This blocks while the backup directory does not respond.
 pub fn health() -> ExitResult<Option<NightlyHealth>> {
     const NEW_CHAIN: &str = "begin a new chain with `keelfs nightly run --full`";
     let Some(plan) = load()? else { return Ok(None) };
@@ -157,10 +148,8 @@ pub fn health() -> ExitResult<Option<NightlyHealth>> {
         return bad(format!("the newest chain in {directory} lacks an archive"), NEW_CHAIN);
     }
 
-    // The next backup is due some time after the newest one, or else after the nightly backup was turned on.
     let (since, found) = match series.archives.last() {
         Some(newest) => {
-            // This reads only the description with which the archive starts, and not its contents.
             if let Err(why) = start_of(&newest.path) {
                 return bad(format!("{} is unusable: {why}", newest.path.display()), NEW_CHAIN);
             }
@@ -174,7 +163,6 @@ pub fn health() -> ExitResult<Option<NightlyHealth>> {
         }
     };
     let now = SystemTime::now();
-    // `since` is not on time if it is too long ago, or further in the future than clocks may differ.
     if is_on_time(since, plan.every_seconds, now) {
         Ok(Some(NightlyHealth::Good(found)))
     } else if since > now {

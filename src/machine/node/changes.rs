@@ -7,16 +7,14 @@ use keelfs_net::{NodeAddress, NodeId};
 use keelfs_proxy::Failure;
 use keelfs_raft::{Member, MemberChange, MemberChanged, Roster};
 
-/// Change the membership, and return the id of the node concerned. `what` names the change for errors, as in
-/// `remove node 3`.
+/// Returns the id of the node concerned. `what` names the change for errors, as in `remove node 3`.
 pub async fn change_members(remote: &Remote, change: MemberChange, what: &str) -> ExitResult<NodeId> {
-    // Fail early, and with the cause, if no node runs or the nodes refuse this client's certificate.
+    // Fail early, and with the cause.
     remote.check_access().await?;
     outcome(remote.change_members(change).await, what)
 }
 
-/// Turns the result of [`Remote::change_members`] into the id of the node concerned, or an error for the user. In
-/// `changed`, the outer error is a failure of the request, and the inner one is the leader's reason for refusing.
+/// Explains the result of [`Remote::change_members`].
 pub fn outcome(changed: Result<Result<MemberChanged, String>, Failure>, what: &str) -> ExitResult<NodeId> {
     let unknown = "no response in time: the outcome is unknown. Check with `keelfs member list` before you try again";
     match changed {
@@ -33,15 +31,14 @@ pub fn outcome(changed: Result<Result<MemberChanged, String>, Failure>, what: &s
             "cannot {what}: the leader runs an earlier release, which does not know this change; upgrade all nodes first"
         ))),
         Err(failure) => {
-            // `ExitError::call` takes the action and its object separately: `remove node` and `3`.
             let (action, object) = what.rsplit_once(' ').unwrap_or((what, ""));
             Err(ExitError::call(action, object, &failure))
         }
     }
 }
 
-/// The member that a user means by `name`: a node id, a host, or else the label that the member got when it joined.
-/// `roster` is the list of the members. A node id is returned without a check that it belongs to a member.
+/// `name` is a node id, a host, or else the label that the member got when it joined. A node id is returned without a
+/// check that it belongs to a member.
 pub fn find_member(roster: &Roster, name: &str) -> ExitResult<NodeId> {
     if let Ok(node) = name.parse() {
         return Ok(node);
@@ -64,7 +61,6 @@ fn members_where(roster: &Roster, matches: impl Fn(&Member) -> bool) -> Vec<Node
     roster.nodes.iter().filter(|(_, entry)| matches(&entry.member)).map(|(node, _)| *node).collect()
 }
 
-/// The error for a node that is not a member.
 pub fn no_member(roster: &Roster, node: impl std::fmt::Display) -> ExitError {
     let ids: Vec<_> = roster.nodes.keys().map(u64::to_string).collect();
     let addresses: Vec<_> = roster.nodes.values().map(|entry| entry.member.address.as_str()).collect();

@@ -22,12 +22,10 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use uuid::Uuid;
 
-/// Advice for a network in which the members can reach the new node only once it runs, so that step 1 cannot succeed.
-/// The user must then reserve a node id with `keelfs member add`, and join with that id. In the error message of
-/// [`check_address`], this text follows the word "use".
+/// Advice for a network in which the members can reach the new node only once it runs. It follows the word "use" in the
+/// error of [`check_address`].
 pub(crate) const RESERVE_FIRST: &str = "a reserved node id: see `keelfs member add --help`";
 
-/// What a new node will be.
 #[derive(Clone, Copy)]
 pub struct NewRole {
     /// The role that the node gets once it has caught up.
@@ -36,8 +34,7 @@ pub struct NewRole {
     pub kind: Option<NodeKind>,
 }
 
-/// Add a member with the label `name`, and initialise the data directory `data` for it. `what` names the action in
-/// errors, as in `join as keel4:7700`.
+/// `name` is the label of the member. `what` names the action in errors, as in `join as keel4:7700`.
 pub async fn new_node(
     remote: &Remote,
     data: &Path,
@@ -46,7 +43,7 @@ pub async fn new_node(
     role: NewRole,
     what: &str,
 ) -> ExitResult<NodeId> {
-    // Check the directory before the member is added. Otherwise the new member might have to be removed again.
+    // Check the directory first, or the new member might have to be removed again.
     DataDirectory::check_unused(data)?;
     let node = add_member(remote, node_address, name.unwrap_or_default(), role, what).await?;
     init_new(remote, data, node).await.map_err(|error| {
@@ -59,7 +56,6 @@ pub async fn new_node(
     Ok(node)
 }
 
-/// Add a member with this address, and return its node id.
 pub async fn add_member(
     remote: &Remote,
     node_address: &NodeAddress,
@@ -76,8 +72,7 @@ pub async fn add_member(
 }
 
 /// Like [`check_address`], but also accepts an address of another machine: the data directory may be prepared here, and
-/// then moved to that machine, where nothing listens yet. `replaced` is the member that the new node will replace, and
-/// is left out of the test.
+/// then moved to that machine.
 pub async fn check_new_address(remote: &Remote, node_address: &NodeAddress, replaced: Option<NodeId>) -> ExitResult {
     let ip = node_address.looked_up().await.ok().map(|address| address.ip());
     let is_group_address = ip.is_some_and(|ip| ip.is_multicast() || ip == Ipv4Addr::BROADCAST);
@@ -101,8 +96,7 @@ pub async fn check_new_address(remote: &Remote, node_address: &NodeAddress, repl
     }
 
     // Nothing may listen on the other machine yet, so failures are expected. A failure is *hopeless* if it would also
-    // occur once the node runs: the name does not resolve, or another program has the port. Refuse the address only if
-    // at least half of the members have failed in that way, and otherwise warn.
+    // occur once the node runs: the name does not resolve, or another program has the port.
     let why = format!("members cannot reach a new node at {node_address} ({})", failed.join("; "));
     let hopeless = failed.iter().filter(|failure| is_hopeless(failure)).count();
     if hopeless * 2 >= asked {
@@ -115,16 +109,12 @@ pub async fn check_new_address(remote: &Remote, node_address: &NodeAddress, repl
     Ok(())
 }
 
-/// Whether the members can connect to an address.
 struct Reachability {
-    /// For each member that could not connect, its id and the reason.
     failed: Vec<String>,
-    /// How many members have tried.
     asked: usize,
 }
 
-/// Have each member but `replaced` connect to this address. The caller listens there and sends the random `token`, by
-/// which a member knows that it has reached the right process.
+/// Has each member but `replaced` connect to this address, at which the caller must listen.
 async fn test_reachability(
     remote: &Remote,
     node_address: &NodeAddress,
@@ -140,9 +130,8 @@ async fn test_reachability(
     Ok(Reachability { failed: failed.collect(), asked: results.len() })
 }
 
-/// Check that the members can connect to the new node: this process listens at its address, and each member tries to
-/// connect. Fails if at least half of them cannot. The error then ends with `advice`, which says what to use if the
-/// members can connect only while the node runs.
+/// Listens at the address, and fails if at least half of the members cannot connect to it. `advice` says what to use if
+/// they can connect only while the node runs.
 pub async fn check_address(
     remote: &Remote,
     node_address: &NodeAddress,
@@ -171,7 +160,7 @@ pub async fn check_address(
     )))
 }
 
-/// Initialise the data directory of a node id that `member add` reserved. Fails if that node has started before.
+/// For a node id that `member add` has reserved.
 pub async fn init_reserved(remote: &Remote, data: &Path, node: NodeId) -> ExitResult {
     let roster = remote.roster().await?;
     let entry = roster.nodes.get(&node).ok_or_else(|| no_member(&roster, node))?;
@@ -185,15 +174,13 @@ pub async fn init_reserved(remote: &Remote, data: &Path, node: NodeId) -> ExitRe
     init_new(remote, data, node).await
 }
 
-/// Initialise the data directory of a node that is a member already.
 async fn init_new(remote: &Remote, data: &Path, node: NodeId) -> ExitResult {
     let cluster = remote.cluster().await?;
     let roster = remote.roster().await?;
     let with_address = |(id, entry): (&NodeId, &RosterEntry)| Some((*id, entry.member.address.parse().ok()?));
     let mut members: BTreeMap<NodeId, NodeAddress> = roster.nodes.iter().filter_map(with_address).collect();
 
-    // The node that the new one replaces may have the same address. Leave that node out, because `DataDirectory::init`
-    // refuses two members with one address.
+    // The node that the new one replaces may have the same address, which `DataDirectory::init` refuses.
     let own = members.get(&node).cloned();
     members.retain(|member, node_address| *member == node || Some(&*node_address) != own.as_ref());
     let options = InitOptions { data: data.into(), cluster, node, members, joins: true };

@@ -26,20 +26,15 @@ use tokio::sync::Notify;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-/// How long the node waits for the mount's process to be started. That start can hang, because the mount point may be
-/// on a disk that does not respond.
+/// The start of the mount's process can hang, because the mount point may be on a disk that does not respond.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The time limit of one query that tests whether a majority answers.
 const USABLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay between two tests of the majority, or of the mount.
 const USABLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often a certificate is tried again while the clock says that it is not valid.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs the node until it has ended. The mount is a separate process, and continues. `keys` is the certificate
-/// directory, from which this sets `options.keys`. `rewriting` says when the node defragments files.
+/// Runs the node until it has ended. `keys` is the certificate directory, from which this sets `options.keys`.
 pub fn run_node(
     mut options: NodeOptions,
     keys: Option<&Path>,
@@ -50,8 +45,8 @@ pub fn run_node(
     let data = options.data.clone();
     let mount_point = mount.as_ref().map(|mount| mount.path.clone());
     let ended = block_on_one_thread(async {
-        // If `wait_for_keys` has to wait, it puts a task into this set that ends the process upon a signal such as
-        // SIGTERM. Once the node runs, it handles these signals itself. Dropping the set then cancels the task.
+        // `wait_for_keys` may put a task into this set that ends the process upon a signal. Once the node runs, it
+        // handles signals itself.
         let mut until_running = JoinSet::new();
         if let Some(directory) = keys {
             options.keys = Some(wait_for_keys(directory, &mut until_running).await?);
@@ -89,9 +84,7 @@ pub fn run_node(
         // would count that as a failure of the service, so readiness is reported now.
         notify::ready();
     }
-    // The local directory under the mount was made inaccessible, so that programs never write to the local disk in
-    // place of the tree (see `mount::guard`). If the node was removed from its cluster, it will not mount there again,
-    // so the directory is made accessible. Otherwise the mount stays, which is only logged.
+    // A node that was removed from its cluster will not mount there again.
     if let Some(path) = mount_point.and_then(|path| points::absolute(&path).ok()) {
         if is_removed { beside_node::release(&path) } else { beside_node::log_remaining(&path) }
     }
@@ -104,13 +97,10 @@ fn find_dead_session(mount: &NodeMount) -> Option<SessionId> {
     Some(session)
 }
 
-/// Load the certificate, as soon as it is valid by this machine's clock.
+/// Waits until the certificate is valid by this machine's clock.
 ///
-/// * If the certificate is not valid yet, this waits.
-/// * If it seems expired, the clock may merely be far ahead. Under systemd, this waits until the certificate or the
-///   clock is corrected, because the unit does not restart a node that has ended with [`Exit::Setup`]. Without systemd,
-///   it fails at once.
-/// * Any other error of the first attempt fails at once.
+/// If it seems expired, the clock may merely be far ahead. Then this waits only under systemd, because the unit does
+/// not restart a node that has ended with [`Exit::Setup`].
 async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> ExitResult<Keys> {
     let is_worth_waiting = |date_error| {
         let is_under_systemd = notify::is_wanted();
@@ -128,8 +118,7 @@ async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> Exi
         signals.next().await;
         std::process::exit(Exit::Done as i32)
     });
-    // `keelfs reload` sends SIGHUP, which ends a process that does not listen for it. The signal needs no further
-    // handling here, because each attempt reads the files anyway.
+    // `keelfs reload` sends SIGHUP, which must not end this process. Each attempt reads the files anyway.
     let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
 
     let mut reported = None;
@@ -149,8 +138,8 @@ async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> Exi
     }
 }
 
-/// Reload the certificate on each SIGHUP. The end of a reload is reported to the service manager by the same message
-/// as readiness. So reloads are reported only once the node is ready.
+/// The end of a reload is reported to the service manager by the same message as readiness. So reloads are reported
+/// only once the node is ready.
 fn reload_on_sighup(keys: Option<Keys>, is_ready: Arc<AtomicBool>) -> ExitResult {
     let mut hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
     tokio::spawn(async move {
@@ -171,7 +160,6 @@ fn reload_on_sighup(keys: Option<Keys>, is_ready: Arc<AtomicBool>) -> ExitResult
     Ok(())
 }
 
-/// Tell the service manager when the tree is usable, and what is missing until then.
 async fn announce(proxy: Proxy, mount: Option<PathBuf>, is_ready: Arc<AtomicBool>) {
     notify::status("waiting for a majority of the nodes");
     while proxy.confirmed_query(Query::Usage, Instant::now() + USABLE_TIMEOUT).await.is_err() {
@@ -188,7 +176,6 @@ async fn announce(proxy: Proxy, mount: Option<PathBuf>, is_ready: Arc<AtomicBool
     notify::ready();
 }
 
-/// [`is_usable`] blocks, so it runs in another thread.
 async fn is_mount_usable(path: Arc<PathBuf>) -> bool {
     spawn_blocking(move || is_usable(&path)).await.unwrap_or(false)
 }

@@ -4,7 +4,7 @@ use crate::error::{Context, ExitResult};
 use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Catches the three signals, from its creation until the end of this process.
+/// Catches the signals from its creation until the end of this process.
 pub struct Interruption([Signal; 3]);
 
 impl Interruption {
@@ -16,7 +16,7 @@ impl Interruption {
         Ok(Interruption([interrupt, terminate, hangup]))
     }
 
-    /// Whether one of the signals has arrived since the last call.
+    /// Whether a signal has arrived since the last call.
     pub fn has_arrived(&mut self) -> bool {
         self.0.iter_mut().any(|signal| signal.recv().now_or_never().is_some())
     }

@@ -1,5 +1,5 @@
-//! Protects the process of a mount from the OOM killer. If that process is killed, all programs that use the mount
-//! fail. The protection is safe, because the mount option `memory=` bounds the size of the process.
+//! Protects the process of a mount from the OOM killer, because all programs that use the mount would fail with it. The
+//! protection is safe, because the mount option `memory=` bounds the size of the process.
 
 use rustix::fs::{Mode, OFlags, open};
 use std::fs;
@@ -13,10 +13,9 @@ const PROTECTED: i32 = -900;
 /// The default adjustment. Without CAP_SYS_RESOURCE, a process can at most return to it from a higher, inherited one.
 const NEUTRAL: i32 = 0;
 
-/// Lower the OOM score of this process as far as it may.
 pub fn protect() {
     let inherited = fs::read_to_string(ADJUSTMENT).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(NEUTRAL);
-    // Take two steps, so that the first one still has an effect if the kernel refuses the second.
+    // The first step has an effect even if the kernel refuses the second.
     for adjustment in [NEUTRAL, PROTECTED] {
         if adjustment < inherited {
             // Ordinary users and most containers get a refusal, and can do nothing about it.

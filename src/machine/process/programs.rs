@@ -10,26 +10,24 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// The time limit for a program that only prints information. It is longer than the 25 seconds for which `systemctl`
-/// itself waits for an answer from systemd.
+/// For a program that only prints information. It is longer than the 25 seconds for which `systemctl` waits for
+/// systemd.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Where programs are searched without the variable `PATH`, which mount(8) does not give to its helpers.
+/// mount(8) does not give `PATH` to its helpers.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin";
-/// How long a program may take to end after SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 
-/// Runs a program, and returns its standard output, trimmed. Fails if the program fails, or has not ended within the
-/// limit. The program gets its own process group, so Ctrl-C reaches only the caller, which decides what it means.
+/// Returns the program's standard output, trimmed. The program gets its own process group, so Ctrl-C reaches only the
+/// caller, which decides what it means.
 pub fn run(command: &mut Command, limit: Duration) -> ExitResult<String> {
     let (output, failure) = output(command, limit)?;
     failure.map_or(Ok(output), Err)
 }
 
-/// Like [`run`], but if the program exits with an error, this returns `Ok` with its output and that error. `Err` means
-/// that the program could not be run, or has not ended in time.
+/// Like [`run`], but a program that exits with an error gives `Ok`, with its output and that error.
 pub fn output(command: &mut Command, limit: Duration) -> ExitResult<(String, Option<ExitError>)> {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
@@ -51,14 +49,13 @@ pub fn output(command: &mut Command, limit: Duration) -> ExitResult<(String, Opt
         }
         None => {
             child.kill().context(what)?;
-            // Collect the killed child, so that no zombie stays. If even SIGKILL does not end it in time, give up.
+            // Collect the killed child, so that no zombie stays.
             wait(&mut child, KILL_TIMEOUT).context(what)?;
             Err(ExitError::failed(format!("`{line}` has not ended within {} s", limit.as_secs())))
         }
     }
 }
 
-/// The file of a program in the [`search_path`].
 pub fn find(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&search_path()).map(|directory| directory.join(program)).find(|file| file.exists())
 }
@@ -67,8 +64,7 @@ pub(crate) fn search_path() -> OsString {
     std::env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into())
 }
 
-/// A file in memory for a program's output. With a pipe, the caller would wait for the end of the output for ever if
-/// the program left a daemon behind that keeps the pipe open.
+/// With a pipe, the caller would wait for ever if the program left a daemon behind that keeps the pipe open.
 fn memory_file() -> io::Result<File> {
     Ok(memfd_create("output", MemfdFlags::CLOEXEC)?.into())
 }
@@ -80,7 +76,7 @@ fn text_of(mut file: File) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).trim().into())
 }
 
-/// Waits for the end of a child. `None`: the child still runs after the limit.
+/// `None`: the child still runs after the limit.
 fn wait(child: &mut Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
     let deadline = Instant::now() + limit;
     let mut interval = POLL_INTERVAL_MIN;

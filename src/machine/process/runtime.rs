@@ -6,22 +6,18 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::runtime::Builder;
 
-/// How long an idle thread for blocking calls is kept.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// tokio's own setting for the number of threads that run tasks.
 const THREADS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 
-/// Run a subcommand's future to completion, with a thread for each processor.
 pub fn block_on<T>(future: impl Future<Output = ExitResult<T>>) -> ExitResult<T> {
     complete(&mut Builder::new_multi_thread(), future)
 }
 
-/// Like [`block_on`], for a node or a mount, whose tasks share one thread. A change passes through a dozen tasks. On
-/// several threads, these tasks would spend longer on waking each other than on their work. Disk I/O and long
-/// computations still run on other threads. The user can ask for more threads with `TOKIO_WORKER_THREADS`.
+/// For a node or a mount. A change passes through a dozen tasks, which on several threads would spend longer on waking
+/// each other than on their work. Disk I/O and long computations still run on other threads.
 pub fn block_on_one_thread<T>(future: impl Future<Output = ExitResult<T>>) -> ExitResult<T> {
-    // Both return free pages to the system to stay within their memory, and the kernel would fill these gaps again to
-    // make huge pages. If the call is forbidden, as by a seccomp filter, the process only needs more memory.
+    // Nodes and mounts return free pages to the system, and the kernel would fill these gaps again to make huge pages.
+    // If the call is forbidden, the process only needs more memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 
     // Even one thread needs the multi-threaded runtime, because the other kind does not support `block_in_place`.
@@ -30,9 +26,8 @@ pub fn block_on_one_thread<T>(future: impl Future<Output = ExitResult<T>>) -> Ex
         builder.worker_threads(1);
     }
 
-    // A task that blocks the shared thread delays all other tasks. `stalls` warns of that, and recognises the shared
-    // thread by a thread-local flag. It is not always the same thread, because `block_in_place` hands the tasks to
-    // another one. So each thread sets its flag when it wakes up to run tasks.
+    // `stalls` recognises the shared thread by a thread-local flag. It is not always the same thread, because
+    // `block_in_place` hands the tasks to another one. So each thread sets its flag when it wakes up to run tasks.
     builder.on_thread_unpark(|| stalls::set_runs_tasks(true));
     complete(&mut builder, async {
         tokio::spawn(stalls::measure());
@@ -40,19 +35,16 @@ pub fn block_on_one_thread<T>(future: impl Future<Output = ExitResult<T>>) -> Ex
     })
 }
 
-/// Runs the future, and returns its result. The result passes through a variable, because [`run`] is not generic.
 fn complete<T>(builder: &mut Builder, future: impl Future<Output = ExitResult<T>>) -> ExitResult<T> {
     let mut result = None;
     run(builder, pin!(async { result = Some(future.await) }))?;
     result.expect("the future has completed")
 }
 
-/// Builds the runtime, and runs the future. This is not generic, so that the runtime's loop is compiled once and not
-/// for each subcommand.
+/// This is not generic, so that the runtime's loop is compiled once and not for each subcommand.
 fn run(builder: &mut Builder, future: Pin<&mut dyn Future<Output = ()>>) -> ExitResult {
-    // A burst of disk reads starts many threads for blocking calls. The idle threads then take later calls in turn, and
-    // a thread ends only if it gets no call for the keep-alive time. With tokio's default of 10 s, five calls a second
-    // would keep 50 threads alive.
+    // A burst of disk reads starts many threads for blocking calls, which then take later calls in turn. With tokio's
+    // default keep-alive time of 10 s, five calls a second would keep 50 threads alive.
     let runtime = builder.enable_all().thread_keep_alive(THREAD_KEEP_ALIVE).build();
     let runtime = runtime.context(|| "cannot start the runtime".into())?;
     runtime.block_on(future);

@@ -1,10 +1,9 @@
 //! Where a mount in the background writes its log: to the journal, else to syslog, else to a file of its own with a
 //! limited size.
 //!
-//! Two processes take part. The process that the user has started [chooses](Log::choose) the log, and makes it the
-//! standard error of the process that serves the mount. But standard error can neither reach syslog nor limit the size
-//! of a file. In these two cases, the serving process also gets the argument `--log-to`, and writes its lines through a
-//! [`LogWriter`].
+//! The process that the user has started [chooses](Log::choose) the log, and makes it the standard error of the process
+//! that serves the mount. But standard error can neither reach syslog nor limit the size of a file. In these two cases,
+//! the serving process also gets the argument `--log-to`, and writes through a [`LogWriter`].
 
 use crate::console::{is_journal, warn};
 use crate::error::{Context, ExitResult};
@@ -26,18 +25,13 @@ use std::sync::Mutex;
 /// The socket on which journald accepts a stream of lines, as systemd-cat(1) uses it.
 const JOURNAL: &str = "/run/systemd/journal/stdout";
 const SYSLOG: &str = "/dev/log";
-/// The argument of `--log-to` that stands for syslog.
 const SYSLOG_ARGUMENT: &str = "syslog";
-/// When a file reaches this size, its first half is deleted.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// The longest part of a log file's name that comes from the mount point.
 const NAME_BYTES_MAX: usize = 200;
 
-/// The destination of a mount's log.
 pub enum Log {
     /// The standard error of this process, which already goes to the journal.
     Inherited,
-    /// A new connection to the journal.
     Journal(UnixStream),
     Syslog,
     /// A file that the user has chosen. Its size is not limited.
@@ -47,7 +41,6 @@ pub enum Log {
 }
 
 impl Log {
-    /// Chooses the log of the mount at `dir`. `named` is the file that the user has chosen, if any.
     pub fn choose(named: Option<&Path>, dir: &Path) -> ExitResult<Log> {
         if let Some(path) = named {
             let path = std::path::absolute(path).context(|| format!("cannot write {}", path.display()))?;
@@ -89,14 +82,13 @@ impl Log {
         }
     }
 
-    /// Make this log the standard error of the serving process.
     pub fn attach<'c>(&self, command: &'c mut Command) -> ExitResult<&'c mut Command> {
         let what = || format!("cannot write to {self}");
         match self {
             Log::Inherited => Ok(command),
             Log::Syslog => Ok(command.stderr(Stdio::null())),
             Log::Journal(stream) => {
-                // By this variable, a process recognizes that its standard error is the journal: see systemd.exec(5).
+                // See systemd.exec(5).
                 let id = fstat(stream).context(what)?;
                 command.env("JOURNAL_STREAM", format!("{}:{}", id.st_dev, id.st_ino));
                 Ok(command.stderr(OwnedFd::from(stream.try_clone().context(what)?)))
@@ -121,7 +113,6 @@ impl fmt::Display for Log {
     }
 }
 
-/// Connect to journald. Lines on this stream may begin with a priority.
 fn journal() -> io::Result<UnixStream> {
     let mut stream = UnixStream::connect(JOURNAL)?;
     shutdown(&stream, Shutdown::Read)?;
@@ -131,7 +122,6 @@ fn journal() -> io::Result<UnixStream> {
     Ok(stream)
 }
 
-/// The directory for logs of the current user's programs.
 fn directory() -> PathBuf {
     if rustix::process::geteuid().is_root() {
         return "/var/log/keelfs".into();
@@ -148,8 +138,7 @@ fn make_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// A unique file name for each mount point, such as `srv-shared.log` for `/srv/shared`. A name that is too long is cut,
-/// and gets a hash of the whole path.
+/// A unique file name for each mount point, such as `srv-shared.log` for `/srv/shared`.
 fn file_name(dir: &Path) -> String {
     let path = dir.as_os_str().as_bytes();
     let encode = |byte: &u8| match byte {
@@ -165,20 +154,19 @@ fn file_name(dir: &Path) -> String {
     }
 }
 
-/// Open a log file. Only its owner can read it, and links are not followed, because another user could have made them.
+/// Links are not followed, because another user could have made them.
 fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).append(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW).open(path)
 }
 
-/// Remove the log file of a mount that has ended, if nothing was logged. `argument` is that of `--log-to`.
+/// `argument` is that of `--log-to`.
 pub fn remove_if_empty(argument: &OsStr) {
     if argument != SYSLOG_ARGUMENT && std::fs::metadata(argument).is_ok_and(|file| file.is_file() && file.len() == 0) {
-        // If this fails, the empty file stays.
         let _ = std::fs::remove_file(argument);
     }
 }
 
-/// Writes the log for `--log-to`. Each write is a complete line.
+/// Each write must be a complete line.
 pub enum LogWriter {
     Syslog,
     File(Mutex<File>),
@@ -198,8 +186,7 @@ impl LogWriter {
         Ok(LogWriter::File(Mutex::new(open(path).context(|| format!("cannot write {}", path.display()))?)))
     }
 
-    /// Whether the lines go to syslog. Then the caller must begin each with a priority such as `<6>`, and leave out
-    /// the time, which syslog adds.
+    /// For syslog, the caller must begin each line with a priority such as `<6>`, and leave out the time.
     pub(crate) fn is_syslog(&self) -> bool {
         matches!(self, LogWriter::Syslog)
     }
@@ -223,13 +210,11 @@ impl Write for &LogWriter {
     }
 }
 
-/// Write a line in the format for journald, `<6>text`, to syslog.
 fn to_syslog(line: &[u8]) {
     let (priority, text) = match line {
         [b'<', digit @ b'0'..=b'7', b'>', text @ ..] => (i32::from(digit - b'0'), text),
         text => (libc::LOG_INFO, text),
     };
-    // A C string cannot contain NUL bytes.
     let text: Vec<u8> = text.trim_ascii_end().iter().copied().filter(|byte| *byte != 0).collect();
     if let Ok(text) = CString::new(text) {
         // SAFETY: the format takes one string, and `text` ends with NUL.
@@ -237,8 +222,7 @@ fn to_syslog(line: &[u8]) {
     }
 }
 
-/// Keep only the second half of a file that has reached its maximum size. The file is rewritten in place, so that other
-/// processes that have it open for appending continue at its new end.
+/// The file is rewritten in place, so that other processes that have it open for appending continue at its new end.
 fn limit_size(file: &mut File, bytes_max: u64) -> io::Result<()> {
     if file.metadata()?.len() < bytes_max {
         return Ok(());
@@ -246,7 +230,7 @@ fn limit_size(file: &mut File, bytes_max: u64) -> io::Result<()> {
     file.seek(SeekFrom::End(-((bytes_max / 2) as i64)))?;
     let mut tail = Vec::new();
     file.read_to_end(&mut tail)?;
-    // The cut has probably split a line, so begin with the next whole one.
+    // The cut has probably split a line.
     let first_line = tail.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     file.set_len(0)?;
     file.write_all(&tail[first_line..])

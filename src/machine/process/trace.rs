@@ -25,8 +25,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
 const LOG_VARIABLE: &str = "KEELFS_LOG";
-/// Pairs of a part, as filters and log lines name it, and a target that belongs to the part. If a target belongs to
-/// several parts, log lines show the first one.
+/// Pairs of a part and a target. If a target belongs to several parts, log lines show the first one.
 const PARTS: [(&str, &str); 14] = [
     ("keelfs::cli", "keelfs_machine"),
     ("keelfs::client", "keelfs_client"),
@@ -44,11 +43,8 @@ const PARTS: [(&str, &str); 14] = [
     ("keelfs::fuse", "keelfs_fuse"),
 ];
 
-/// Start logging, with the filter in `KEELFS_LOG` or else `default`.
-///
 /// `must_not_wait` is for a node or a mount, which must not stand still because its log is slow or nobody reads it. A
-/// background thread then writes the lines, to `writer` or else to standard error. Only that thread uses `writer`:
-/// without `must_not_wait`, each line goes directly to standard error.
+/// background thread then writes the lines. Only that thread uses `writer`.
 pub fn start(default: &str, writer: Option<LogWriter>, must_not_wait: bool) {
     let wanted = with_targets(std::env::var(LOG_VARIABLE).unwrap_or_default());
     let (filter, filter_error) = match EnvFilter::try_new(if wanted.is_empty() { default } else { &wanted }) {
@@ -56,12 +52,10 @@ pub fn start(default: &str, writer: Option<LogWriter>, must_not_wait: bool) {
         Err(why) => (EnvFilter::new(default), Some(why)),
     };
 
-    // The journal and syslog take the priority from the start of each line.
     let needs_priorities = writer.as_ref().map_or_else(is_journal, LogWriter::is_syslog);
     if must_not_wait {
         write_in_background(writer);
     }
-    // `Lines` passes each line to the background thread if that has been started, and otherwise to standard error.
     let layer = fmt::layer().with_writer(|| Lines).with_ansi(false);
     let layer = if needs_priorities {
         layer.event_format(ByPart(Journal::default())).boxed()
@@ -75,7 +69,6 @@ pub fn start(default: &str, writer: Option<LogWriter>, must_not_wait: bool) {
     }
 }
 
-/// Starts the thread that writes the lines, and flushes its queue when the process exits.
 fn write_in_background(writer: Option<LogWriter>) {
     lines::start(move |line| match writer.as_ref() {
         Some(mut writer) => writer.write_all(line),
@@ -88,7 +81,7 @@ fn write_in_background(writer: Option<LogWriter>) {
     unsafe { libc::atexit(flush) };
 }
 
-/// Translates a filter: repeats each directive that names a part for all targets of that part.
+/// Repeats each directive that names a part for all targets of that part.
 fn with_targets(filter: String) -> String {
     let mut directives = Vec::new();
     for directive in filter.split(',') {
@@ -105,7 +98,7 @@ fn with_targets(filter: String) -> String {
     directives.join(",")
 }
 
-/// Wraps a format, and replaces the target in each line with its part, which is the name that filters use.
+/// Replaces the target in each line with its part.
 struct ByPart<F>(F);
 
 impl<S, N, F: FormatEvent<S, N>> FormatEvent<S, N> for ByPart<F>
@@ -120,7 +113,7 @@ where
         };
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
-        // The target precedes the message. Replace only the first match, because the message may contain the same text.
+        // Replace only the first match, because the message may contain the same text.
         to.write_str(&line.replacen(target, part, 1))
     }
 }
@@ -140,7 +133,7 @@ where
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut to: Writer<'_>, event: &Event<'_>) -> text::Result {
-        // The numbers are those of syslog(3): `LOG_ERR`, `LOG_WARNING`, `LOG_INFO` and `LOG_DEBUG`.
+        // The numbers are those of syslog(3).
         let priority = match *event.metadata().level() {
             Level::ERROR => 3,
             Level::WARN => 4,
@@ -152,8 +145,7 @@ where
     }
 }
 
-/// Hides one error of the FUSE library: a reply to a caller that was killed in the meantime. All other failed replies
-/// are real errors and are shown.
+/// Hides one error of the FUSE library: a reply to a caller that was killed in the meantime.
 struct KilledCallers;
 
 impl<S: Subscriber> Layer<S> for KilledCallers {
@@ -169,7 +161,6 @@ impl<S: Subscriber> Layer<S> for KilledCallers {
     }
 }
 
-/// The fields of an event that a library has logged through the crate `log`.
 #[derive(Default)]
 struct LibraryEvent {
     target: String,

@@ -1,10 +1,6 @@
-//! A subcommand sends its requests to a running cluster through a [`Remote`]. That has the addresses of some nodes, a
-//! certificate, and a time limit. The limit counts from the creation of the `Remote`, so the requests share it.
+//! The [`Remote`], which must not mix the nodes of two clusters. Two steps narrow down which nodes it accepts:
 //!
-//! A `Remote` must not mix the nodes of two clusters. Two steps narrow down which nodes it accepts:
-//!
-//! 1. Its creator may know the id of the cluster, as from a data directory. That is the *expected* cluster. If the user
-//!    has named only addresses, no cluster is expected, and the addresses may lead to nodes of several clusters.
+//! 1. Its creator may know the id of the cluster, as from a data directory. That is the *expected* cluster.
 //! 2. Before its first request, the `Remote` asks the nodes for their cluster, and *chooses* one. Later requests go
 //!    only to nodes of the chosen cluster.
 
@@ -20,35 +16,31 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// The directory in which `keelfs cluster` keeps a cluster on this machine. It is used if the arguments name none.
+/// The default directory of `keelfs cluster`.
 pub const DEFAULT_DIR: &str = "./cluster";
 
 /// How long the leader may take to respond when another node has responded already.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A running cluster: the nodes to contact, the certificate, and the time limit of the subcommand.
 pub struct Remote {
-    /// A client that accepts any node of the expected `cluster`. [`Remote::client`] returns it until a cluster is
-    /// chosen.
+    /// Accepts any node of the expected cluster.
     pub(super) initial_client: ClusterClient,
     pub(super) keys: Option<Keys>,
-    /// The id of the expected cluster. Nil: any cluster that responds.
+    /// The expected cluster. Nil: any cluster that responds.
     cluster: Uuid,
-    /// The cluster that [`Remote::check_access`] has chosen.
     chosen: OnceLock<ChosenCluster>,
     pub(super) nodes: Vec<SocketAddr>,
     pub timeout: Duration,
     started: Instant,
 }
 
-/// The id of a cluster, and a client of only that cluster.
 struct ChosenCluster {
     id: Uuid,
     client: ClusterClient,
 }
 
 impl Remote {
-    /// The cluster of this machine's settings. `keys` names a certificate directory other than the machine's own.
+    /// `keys` names a certificate directory other than the machine's own.
     pub fn of_machine(local: &Local, keys: Option<&Path>, timeout: Duration) -> ExitResult<Remote> {
         let (cluster, nodes) = local.cluster()?.ok_or_else(|| {
             if local.needs_root() {
@@ -66,14 +58,13 @@ impl Remote {
         Remote::to(addresses, cluster, keys, timeout)
     }
 
-    /// The cluster at these addresses. With a nil `cluster`, any cluster is accepted.
+    /// With a nil `cluster`, any cluster is accepted.
     pub fn to(nodes: Vec<SocketAddr>, cluster: Uuid, keys: Option<Keys>, timeout: Duration) -> ExitResult<Remote> {
         let client = ClusterClient::with_keys(nodes.clone(), cluster, keys.clone());
         let initial_client = client.context(|| "cannot reach a cluster".into())?;
         Ok(Remote { initial_client, keys, cluster, chosen: OnceLock::new(), nodes, timeout, started: Instant::now() })
     }
 
-    /// The client of the chosen cluster, or the initial client if none is chosen yet.
     pub fn client(&self) -> &ClusterClient {
         self.chosen.get().map_or(&self.initial_client, |chosen| &chosen.client)
     }
@@ -82,30 +73,26 @@ impl Remote {
         self.keys.as_ref()
     }
 
-    /// Whether this client has a certificate. Then the nodes have certificates, too.
+    /// If this client has a certificate, the nodes have certificates too.
     pub fn has_keys(&self) -> bool {
         self.keys.is_some()
     }
 
-    /// The nodes to contact, as the user has named them or this machine's configuration lists them.
     pub fn nodes(&self) -> &[SocketAddr] {
         &self.nodes
     }
 
-    /// The time limit of the subcommand.
     pub fn deadline(&self) -> Instant {
         self.started + self.timeout
     }
 
-    /// Fails if no node runs, or if the nodes refuse this client. This is [`Remote::choose_cluster`], with the error
-    /// type of a subcommand.
+    /// Fails if no node runs, or if the nodes refuse this client.
     pub async fn check_access(&self) -> ExitResult {
         Ok(self.choose_cluster().await?)
     }
 
-    /// Asks the nodes for their cluster, and uses only that cluster from then on. If no node has answered, but one may
-    /// be running and slow, this succeeds without choosing. The caller can then wait for that node through the initial
-    /// client, and the next call asks again.
+    /// If no node has answered, but one may be running and slow, this succeeds without choosing. The caller can then
+    /// wait for that node through the initial client, and the next call asks again.
     pub async fn choose_cluster(&self) -> keelfs_client::Result {
         if self.chosen.get().is_some() {
             return Ok(());
@@ -123,25 +110,24 @@ impl Remote {
         Ok(())
     }
 
-    /// The id of the cluster that responds.
     pub async fn cluster(&self) -> ExitResult<Uuid> {
         self.check_access().await?;
         let known = self.known_cluster();
         if !known.is_nil() {
             return Ok(known);
         }
-        // The nodes were too slow for `check_access` to choose a cluster. Wait for the first node that responds.
+        // The nodes were too slow for `check_access` to choose a cluster.
         let status = self.initial_client.status(self.deadline()).await.map_err(|_| self.no_response())?;
         Ok(status.cluster)
     }
 
-    /// The id of the chosen or else the expected cluster. Nil: none is expected, and none has responded yet.
+    /// Nil: no cluster is expected, and none has responded yet.
     fn known_cluster(&self) -> Uuid {
         self.chosen.get().map_or(self.cluster, |chosen| chosen.id)
     }
 
-    /// A new `Remote` for the same nodes, which expects the cluster that responds now. It accepts no other cluster that
-    /// may later respond at these addresses. Unlike [`Remote::choose_cluster`], this fails if no node responds in time.
+    /// A new `Remote` for the same nodes, which expects the cluster that responds now. Unlike
+    /// [`Remote::choose_cluster`], this fails if no node responds in time.
     pub async fn pinned(self) -> ExitResult<Remote> {
         self.check_access().await?;
         let cluster = self.client().status(self.deadline()).await.map_err(|_| self.no_response())?.cluster;
@@ -152,7 +138,6 @@ impl Remote {
         no_response(&self.nodes).into()
     }
 
-    /// A client that contacts only this node.
     pub(super) fn only(&self, address: SocketAddr) -> Result<ClusterClient, String> {
         ClusterClient::with_keys(vec![address], self.known_cluster(), self.keys.clone()).map_err(|why| why.to_string())
     }

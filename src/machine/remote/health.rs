@@ -1,8 +1,7 @@
-//! Asks a cluster how it is doing: whether a majority responds, and what its members report about themselves. A
-//! *roster* is the membership as one node knows it.
+//! Asks a cluster whether a majority responds, and what its members report about themselves.
 //!
-//! The two questions need separate requests. Each node reports alone, and a leader that has lost its majority may not
-//! have noticed yet. Only a query that a majority confirms proves that the cluster works.
+//! The two questions need separate requests. A leader that has lost its majority may not have noticed yet, so only a
+//! query that a majority confirms proves that the cluster works.
 
 use super::connection::{LEADER_TIMEOUT, Remote};
 use crate::error::ExitResult;
@@ -14,12 +13,10 @@ use keelfs_raft::Roster;
 use std::time::{Duration, Instant};
 
 impl Remote {
-    /// Whether a majority confirms a query within this time.
     pub async fn has_majority(&self, limit: Duration) -> bool {
         let session_label = "status";
         let deadline = self.deadline().min(Instant::now() + limit);
-        // The query may go to a node that is catching up, which answers only when it has caught up. So if there is no
-        // answer after a fifth of the time, the same query is also sent to the leader.
+        // The query may go to a node that is catching up, which answers only when it has caught up.
         let through_leader = async {
             tokio::time::sleep(limit / 5).await;
             let roster = self.client().roster(deadline).await.ok()?;
@@ -32,28 +29,23 @@ impl Remote {
         }
     }
 
-    /// What each of these members says about itself.
     pub async fn reports(&self, roster: &Roster) -> Vec<NodeReport> {
-        // Earlier steps may have used up the time limit, so this one gets a minimum of time.
+        // Earlier steps may have used up the time limit.
         let deadline = self.deadline().max(Instant::now() + LEADER_TIMEOUT);
         let addresses = self.client().addresses(roster, deadline).await;
-        // The second result, the metrics of each node as text, is not needed.
         let (reports, _) = Box::pin(gather_members(self.client(), roster, addresses)).await;
         reports
     }
 
-    /// The state and the problems of the cluster with these members. A name that does not resolve within `lookup_time`
-    /// counts as down.
+    /// A name that does not resolve within `lookup_time` counts as down.
     pub async fn overview(&self, roster: Roster, lookup_time: Duration) -> Overview {
         let addresses = self.client().addresses(&roster, Instant::now() + lookup_time).await;
-        // A `Watch` takes a series of samples of a cluster, and each sample is an overview. One is enough here.
         Box::pin(Watch::new(self.client().clone()).sample_of(roster, addresses)).await
     }
 
     /// The [overview](Remote::overview), and whether a majority has confirmed a read.
     pub(crate) async fn confirmed_overview(&self) -> ExitResult<(Overview, bool)> {
         let roster = self.roster().await?;
-        // Looking up the members' names may take a third of the time limit, but gets a minimum of time.
         let lookup_time = LEADER_TIMEOUT.max(self.timeout / 3);
         let (mut overview, has_majority) =
             tokio::join!(self.overview(roster, lookup_time), self.has_majority(MAJORITY_TIMEOUT));
@@ -62,8 +54,7 @@ impl Remote {
         if !has_majority {
             overview.note_missing_majority();
         } else if !has_seen_leader {
-            // The confirmed read proves that there is a leader. So an election has ended since the nodes reported, and
-            // the overview is out of date.
+            // The confirmed read proves that there is a leader, so an election has ended since the nodes reported.
             overview = self.overview(self.roster().await?, lookup_time).await;
         }
         Ok((overview, has_majority))
@@ -74,17 +65,15 @@ impl Remote {
         Readiness::of(&self.reports(roster).await, roster)
     }
 
-    /// The metrics of the first node that responds. The outer `Err` is that of [`Remote::check_access`], and the inner
-    /// one is that of the request for the metrics.
+    /// The metrics of the first node that responds. The outer `Err` is that of [`Remote::check_access`].
     pub async fn metrics(&self) -> ExitResult<Result<String, Failure>> {
         self.check_access().await?;
         Ok(self.client().metrics(self.deadline()).await)
     }
 }
 
-/// Whether a majority confirms a query through this proxy before the deadline.
 async fn is_confirmed_by_majority(proxy: Proxy, deadline: Instant) -> bool {
-    // The query asks for the totals of statfs(2). They do not matter here, only that an answer comes.
+    // Any query would do.
     let answer = proxy.confirmed_query(Query::Usage, deadline).await;
     // The directory of a scoped certificate may be missing. The query is then refused, but a majority has confirmed
     // that.

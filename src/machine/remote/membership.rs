@@ -1,8 +1,8 @@
 //! Asks a cluster for its members, and changes them.
 //!
-//! A *roster* is the membership as one node knows it. Any node can send its roster, but only the leader's says which
-//! members respond. So a subcommand first asks any node, learns from that roster who leads, and then asks the leader.
-//! If no leader responds, the first roster is used, so that the members can be listed even during an outage.
+//! Any node can send its roster, but only the leader's says which members respond. So a subcommand first asks any node,
+//! and then the leader that this node names. If no leader responds, the first roster is used, so that the members can
+//! be listed even during an outage.
 
 use super::connection::{LEADER_TIMEOUT, Remote};
 use crate::error::ExitResult;
@@ -16,18 +16,15 @@ use std::time::{Duration, Instant};
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Remote {
-    /// A client that contacts only the leader that this roster names.
     pub(super) async fn leader_in(&self, roster: &Roster) -> Option<ClusterClient> {
         let (_, address) = address_of_leader(roster).await?;
         self.only(address).ok()
     }
 
-    /// The membership according to the leader; without one, according to the first node that responds. Fails if
-    /// no node runs, or if the nodes refuse this client.
     pub async fn roster(&self) -> ExitResult<Roster> {
         self.check_access().await?;
         let roster = self.client().roster(self.deadline()).await.map_err(|_| self.no_response())?;
-        // Only the leader knows which nodes respond, so only its roster has a failure tolerance.
+        // Only the leader's roster has a failure tolerance.
         let is_of_leader = roster.failure_tolerance().is_some();
         if is_of_leader {
             return Ok(roster);
@@ -38,8 +35,8 @@ impl Remote {
         Ok(self.client().roster_of(leader, address, deadline).await.unwrap_or(roster))
     }
 
-    /// Have the leader change the membership, after any change that is in progress: several nodes may join at the same
-    /// time. The inner `Err` is the leader's refusal.
+    /// Waits for any change that is in progress, because several nodes may join at the same time. The inner `Err` is
+    /// the leader's refusal.
     pub async fn change_members(&self, change: MemberChange) -> Result<Result<MemberChanged, String>, Failure> {
         loop {
             let changed = self.client().change_members(change.clone(), self.deadline()).await;
@@ -52,8 +49,7 @@ impl Remote {
         }
     }
 
-    /// The members that are witnesses, according to the leader; without one, according to the first node that responds.
-    /// The leader is tried only if `roster` has come from it.
+    /// Asks the leader if `roster` has come from it, and otherwise the first node that responds.
     pub async fn witnesses(&self, roster: &Roster) -> ExitResult<Vec<NodeId>> {
         let is_of_leader = roster.failure_tolerance().is_some();
         if is_of_leader
@@ -62,7 +58,7 @@ impl Remote {
         {
             return Ok(witnesses);
         }
-        // Fetching the roster may have used up the time limit, so this request gets a minimum of time.
+        // Fetching the roster may have used up the time limit.
         let deadline = self.deadline().max(Instant::now() + LEADER_TIMEOUT);
         self.client().witnesses(deadline).await.map_err(|_| self.no_response())
     }

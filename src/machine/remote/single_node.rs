@@ -1,10 +1,4 @@
 //! The requests of a [`Remote`] that go to the node at one given address, and to no other.
-//!
-//! A `Remote` is a subcommand's [connection to a cluster](super), with one time limit for all its requests. Most
-//! requests here use `Remote::only`, which makes a client for one address.
-//!
-//! By mistake, the user may give addresses of several clusters. The `Remote` then picks one cluster, and requests to
-//! the nodes of the others fail. Only the requests for the status and the clock still reach those nodes.
 
 use super::connection::Remote;
 use keelfs_base::text::plain;
@@ -16,11 +10,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// How long a node may take to test whether it can reach an address.
 const REACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Remote {
-    /// The members according to the node at this address; none if it does not respond.
+    /// Empty if the node does not respond.
     pub(crate) async fn members_at(&self, address: SocketAddr, deadline: Instant) -> BTreeMap<NodeId, SocketAddr> {
         match self.only(address) {
             Ok(client) => client.members(deadline).await.unwrap_or_default(),
@@ -28,22 +21,19 @@ impl Remote {
         }
     }
 
-    /// The status of the node at this address, even if the node is not of the picked cluster. That lets `keelfs doctor`
+    /// Reaches a node even if it is not of the chosen cluster, unless a cluster is expected. That lets `keelfs doctor`
     /// report that the addresses belong to several clusters.
-    ///
-    /// `initial_client` accepts a node of any cluster, unless the `Remote` was created with the id of a cluster.
     pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, String> {
         self.initial_client.status_of(address, deadline).await.map_err(|why| plain(&why))
     }
 
-    /// The clock of the node at this address, as the time since 1970. This request follows up on a status, and so must
-    /// reach the same nodes as `status_of`.
+    /// The node's wall clock, as the time since 1970. This request follows up on a status, and so must reach the same
+    /// nodes as `status_of`.
     pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
         self.initial_client.clock_of(address, deadline).await
     }
 
-    /// The hash of the node's state after entry `index`, in hexadecimal. `None`: the node has not applied the entry
-    /// yet, or no longer has the hash.
+    /// In hexadecimal. `None`: the node has not applied the entry yet, or no longer has the hash.
     pub async fn hash_at(
         &self,
         address: SocketAddr,
@@ -59,18 +49,17 @@ impl Remote {
         self.only(address)?.check(deadline).await.map_err(|why| format!("its invariants were not checked: {why}"))
     }
 
-    /// Tests whether the member at `member` can connect to `newcomer`, the address of a node that is about to join. The
-    /// caller must listen at `newcomer`, and send `token` on each connection, so that the member can tell the caller
-    /// from another program. `Some(Err(_))` says why the test has failed. `None`: the member cannot make this test.
+    /// Tests whether `member` can connect to `newcomer`. The caller must listen there, and send `token` on each
+    /// connection, so that the member can tell the caller from another program. `None`: the member cannot make this
+    /// test.
     pub async fn reaches(&self, member: SocketAddr, newcomer: &NodeAddress, token: Uuid) -> Option<Result<(), String>> {
         let deadline = self.deadline().min(Instant::now() + REACH_TIMEOUT);
         self.only(member).ok()?.reaches(newcomer, token, deadline).await
     }
 
-    /// Have the node start a *scrub*, a check of the data on its disk. Returns the number of the scrub.
+    /// Has the node start a scrub, and returns its number.
     pub async fn scrub(&self, address: SocketAddr, repair: bool) -> Result<u64, String> {
-        // The caller may have used up the subcommand's time limit, waiting for a node that is behind. So this request
-        // gets the whole `timeout` again.
+        // The caller may have used up the subcommand's time limit, waiting for a node that is behind.
         let started = self.only(address)?.scrub(repair, Instant::now() + self.timeout).await;
         started.map_err(|why| plain(&why))?.ok_or_else(|| "too many scrubs are waiting there".into())
     }

@@ -1,8 +1,4 @@
 //! Access to the files of a cluster through a [`Remote`], and the sessions that this needs.
-//!
-//! A `Remote` is a subcommand's [connection to a cluster](super). To change files or to hold locks, the subcommand
-//! also needs a *session*, its registration with the cluster. `keelfs sessions` shows each session with a *label*,
-//! which tells the administrator what the session is for.
 
 use super::connection::{LEADER_TIMEOUT, Remote};
 use crate::error::{ExitError, ExitResult};
@@ -15,8 +11,8 @@ use std::time::Instant;
 const SESSIONS_PER_REQUEST: u32 = 1000;
 
 impl Remote {
-    /// Converts a path of this client to a path from the root of the whole tree, as a backup records it. The two differ
-    /// with a scoped certificate, whose client sees the certificate's directory as `/`.
+    /// The path from the root of the whole tree, as a backup records it. A client with a scoped certificate sees the
+    /// certificate's directory as `/`.
     pub fn whole_path(&self, path: &TreePath) -> String {
         let scope = self.keys.as_ref().and_then(Keys::limit);
         let directory = scope.as_ref().map(|scope| &scope.path[..]).filter(|directory| *directory != b"/");
@@ -28,20 +24,17 @@ impl Remote {
         whole.escape_ascii().to_string()
     }
 
-    /// A proxy whose session has this purpose as its label.
     pub fn proxy(&self, purpose: &str) -> Proxy {
         keelfs_client::Client::with_session(self.client(), purpose, self.timeout).proxy
     }
 
-    /// A client for access by path. It opens a session when it first needs one, and the caller must then close the
-    /// client, as [`Remote::with_tree`] does. A subcommand that only reads metadata needs no session.
+    /// The client opens a session when it first needs one, and the caller must then close the client, as
+    /// [`Remote::with_tree`] does. Reading metadata needs no session.
     pub async fn tree(&self) -> ExitResult<keelfs_client::Client> {
         self.check_access().await?;
         Ok(keelfs_client::Client::with_session(self.client(), &purpose(), self.timeout))
     }
 
-    /// Use the tree, and end the session afterwards. If the work fails on full disks, the error also says how much
-    /// space snapshots take.
     pub async fn with_tree<T>(&self, work: impl AsyncFnOnce(&keelfs_client::Client) -> ExitResult<T>) -> ExitResult<T> {
         let tree = self.tree().await?;
         let mut result = work(&tree).await;
@@ -62,7 +55,7 @@ impl Remote {
         work: impl AsyncFnOnce(&keelfs_client::Client) -> ExitResult<T>,
     ) -> ExitResult<T> {
         self.check_access().await?;
-        // Learning the members is optional, so it gets only a short time. If it fails, the client keeps its addresses.
+        // If this fails, the client keeps its addresses.
         self.client().learn_members(self.deadline().min(Instant::now() + LEADER_TIMEOUT)).await;
         self.with_tree(work).await
     }
@@ -73,7 +66,6 @@ impl Remote {
 fn purpose() -> String {
     let mut words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     let subcommand = words.find(|word| !word.starts_with('-')).unwrap_or_default();
-    // The program is the word after `--`.
     match words.skip_while(|word| word != "--").nth(1) {
         Some(program) if subcommand == "lock" => format!("keelfs lock -- {program}"),
         _ => format!("keelfs {subcommand}"),

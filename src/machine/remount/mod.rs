@@ -31,9 +31,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::time::Duration;
 use users::StoppedUsers;
 
-/// What a successful remount has done.
 pub struct Remounted {
-    /// The mount points.
     pub points: Vec<String>,
     /// The names of services and containers.
     pub restarted: Vec<String>,
@@ -42,13 +40,12 @@ pub struct Remounted {
 /// What to do if the node cannot get its turn.
 #[derive(Clone, Copy)]
 pub enum WithoutTurn {
-    /// Wait for so long, and then fail.
     Wait(Duration),
     /// Restart the node at once, even if the majority needs it.
     Force,
 }
 
-/// Remounts; only root can do that. `show_step` gets a line before each stop and start.
+/// Only root can remount.
 pub async fn run(local: &Local, without_turn: WithoutTurn, show_step: &dyn Fn(&str)) -> ExitResult<Remounted> {
     // A working directory inside a mount would keep that mount busy.
     std::env::set_current_dir("/").context(|| "cannot leave the working directory".into())?;
@@ -57,8 +54,7 @@ pub async fn run(local: &Local, without_turn: WithoutTurn, show_step: &dyn Fn(&s
         return remount(&mounts, local, NodeRestart::AfterUnmount, show_step).await;
     }
 
-    // The wait for the turn may be long. Check before it, so that the administrator learns of a mistake at once. The
-    // lock is released for the wait, after which the function `remount` locks and checks again.
+    // The wait for the turn may be long. Check before it, so that the administrator learns of a mistake at once.
     drop(lock_and_check(&mounts, local).await?);
     let permission = wait_for_turn(without_turn, show_step).await.map_err(with_nothing_changed)?;
     let restart = match permission {
@@ -78,7 +74,6 @@ pub async fn run(local: &Local, without_turn: WithoutTurn, show_step: &dyn Fn(&s
     remounted
 }
 
-/// When the machine's node restarts, if there is one.
 #[derive(PartialEq, Eq)]
 enum NodeRestart {
     /// While the users still run, provided that `Mounts::can_outlast_node`.
@@ -113,11 +108,10 @@ async fn remount(
     show_step: &dyn Fn(&str),
 ) -> ExitResult<Remounted> {
     let _lock = lock_and_check(mounts, local).await?;
-    // The checks so far show that this process reaches a majority. A mount may still be cut off, and its unmount would
-    // then lose the changes that it has queued for write-behind. So fail now unless each mount can send its queue.
+    // This process reaches a majority. But a mount may still be cut off, and its unmount would then lose its queued
+    // changes.
     mounts.sync().map_err(with_nothing_changed)?;
 
-    // If the node cannot restart now, while the users run, `Mounts::replace` restarts it after they have stopped.
     let restarts_node_first = restart == NodeRestart::Early && mounts.can_outlast_node()?;
     if restarts_node_first {
         show_step("restarting the node, while programs keep running");
@@ -145,8 +139,8 @@ async fn remount(
     outcome(failures, mounts, &stopped)
 }
 
-/// Checks the mounts and their users. The returned file has a lock, which keeps out a second `keelfs remount`. The lock
-/// also tells the mounts not to restart containers meanwhile.
+/// The lock on the returned file keeps out a second `keelfs remount`. It also tells the mounts not to restart
+/// containers meanwhile.
 async fn lock_and_check(mounts: &Mounts, local: &Local) -> ExitResult<File> {
     let lock = OpenOptions::new().create(true).append(true).mode(0o600).open(REMOUNT_LOCK);
     let lock = lock.context(|| format!("cannot open {REMOUNT_LOCK}"))?;
@@ -161,7 +155,6 @@ fn with_nothing_changed(error: ExitError) -> ExitError {
     ExitError::new(error.exit, format!("{error}. Nothing was changed"))
 }
 
-/// The result of the command: the first failure, with the others as warnings, or else what was done.
 fn outcome(failures: Vec<ExitError>, mounts: &Mounts, stopped: &StoppedUsers) -> ExitResult<Remounted> {
     let mut failures = failures.into_iter();
     if let Some(first) = failures.next() {

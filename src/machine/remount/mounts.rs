@@ -1,12 +1,7 @@
 //! The mounts that `keelfs remount` replaces: it checks them, unmounts them, and has them made again.
 //!
-//! A machine may show the tree in three ways:
-//!
-//! * An *original*, such as `/srv/shared`, is a mount with a process of its own. The node or a line of fstab makes it.
-//! * Other lines of fstab bind directories of an original elsewhere.
-//! * An administrator may have made further bind mounts by hand.
-//!
-//! Any of these mounts keeps the old process of the original alive. So all are unmounted, and all are made again.
+//! An *original* is a mount with a process of its own. Each bind mount of its directories, whether of fstab or made by
+//! hand, keeps that process alive. So all are unmounted, and all are made again.
 //!
 //! This command asks the node and systemd to make the new mounts, as at boot. If the command started their processes
 //! itself, they would belong to the administrator's login.
@@ -36,10 +31,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// How long an unmount is retried. A call that passes through a mount, such as one of `df`, makes it busy for a moment.
+/// A call that passes through a mount, such as one of `df`, makes it busy for a moment.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a mount or a restart of the node may take. A node reads its data before it is ready.
+/// A node reads its data before it is ready.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long a running node may take to mount. The node first waits for the end of the old mount's process, which is
 /// usually quick. But if this command has overlooked a program that uses the old mount, that process stays alive.
@@ -47,7 +42,6 @@ const RUNNING_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The mounts that the node's settings and fstab ask for, whether they are mounted now or not.
 pub struct Mounts {
-    /// The mount point of the node.
     of_node: Option<PathBuf>,
     /// The lines of fstab, with the bind mounts last.
     lines: Vec<FstabLine>,
@@ -57,12 +51,11 @@ pub struct Mounts {
 struct Bind {
     source: PathBuf,
     target: PathBuf,
-    /// The flags of the mount, such as `ro`. `None`: those of the source.
+    /// Such as `ro`. `None`: the flags of the source.
     flags: Option<String>,
 }
 
 impl Mounts {
-    /// Reads the settings and fstab. Fails if they ask for no mount.
     pub fn wanted() -> ExitResult<Mounts> {
         let resolved = |path: PathBuf| points::absolute(&path).unwrap_or(path);
         let lines = host::mounts::of_fstab().into_iter().map(|mut line| {
@@ -83,12 +76,10 @@ impl Mounts {
         self.of_node.is_some()
     }
 
-    /// All mount points, including those of bind mounts.
     pub fn points(&self) -> Vec<&Path> {
         self.of_node.as_deref().into_iter().chain(self.lines.iter().map(|line| line.target.as_path())).collect()
     }
 
-    /// The mount points that have a process of their own.
     fn originals(&self) -> impl Iterator<Item = &Path> {
         let of_fstab = self.lines.iter().filter(|line| !line.is_bind()).map(|line| line.target.as_path());
         self.of_node.as_deref().into_iter().chain(of_fstab)
@@ -127,7 +118,6 @@ impl Mounts {
         }
     }
 
-    /// Fails if another file system is mounted inside one of the mounts, which would prevent the unmount.
     fn check_nothing_is_on_top(&self) -> ExitResult {
         let table = MountTable::own();
         let entries = self.entries();
@@ -138,13 +128,12 @@ impl Mounts {
         Err(ExitError::failed(format!("another file system is mounted at {}: unmount it first", other.path.display())))
     }
 
-    /// Make the changes durable that the mounts have queued with write-behind.
     pub fn sync(&self) -> ExitResult {
         for point in self.originals() {
             let shown = point.display();
             match points::sync(point) {
                 Ok(()) => {}
-                // EIO means that the changes are lost already. Keeping the old mount would not save them, so go on.
+                // The changes are lost already, and keeping the old mount would not save them.
                 Err(why) if why.raw_os_error() == Some(libc::EIO) => {
                     warn(&format!("the mount at {shown} has lost changes; its log says why"));
                 }
@@ -169,11 +158,8 @@ impl Mounts {
         Ok(affects_only_node && self.of_node.as_deref().is_some_and(points::is_usable))
     }
 
-    /// Unmounts everything, mounts again, and returns the failures. If an unmount fails, the remaining mounts stay, and
-    /// those that are unmounted already are mounted again.
-    ///
-    /// A node reads the options of its mount only at its start, so this restarts the node. If the caller has done so
-    /// already (`has_node_restarted`), this asks the running node to mount instead.
+    /// Returns the failures. If an unmount fails, the remaining mounts stay, and those that are unmounted already are
+    /// mounted again.
     pub fn replace(&self, has_node_restarted: bool) -> Vec<ExitError> {
         if let Err(why) = self.sync() {
             return vec![why];
@@ -196,17 +182,15 @@ impl Mounts {
         failures
     }
 
-    /// The entries that neither the settings nor fstab name, in a form in which they can be mounted again.
     fn binds_by_hand(&self, entries: &[MountInfo]) -> Vec<Bind> {
         let points = self.points();
         let by_hand = entries.iter().filter(|entry| !points.contains(&entry.path.as_path()));
         by_hand.filter_map(|entry| self.as_bind(entry, entries)).collect()
     }
 
-    /// Describes an entry as a bind mount of the original that has the same device.
     fn as_bind(&self, entry: &MountInfo, entries: &[MountInfo]) -> Option<Bind> {
         let original = entries.iter().find(|other| self.is_original(other) && other.device == entry.device)?;
-        // `root` is the directory of the original that the entry shows. `components` drops a trailing slash.
+        // `components` drops a trailing slash.
         let source = original.path.join(entry.root.strip_prefix("/").ok()?).components().collect();
         let flags = (entry.flags != original.flags).then(|| entry.flags.clone());
         Some(Bind { source, target: entry.path.clone(), flags })
@@ -217,8 +201,7 @@ impl Mounts {
     fn unmount(&self, entries: &[MountInfo]) -> ExitResult {
         let (originals, binds): (Vec<_>, Vec<_>) = entries.iter().rev().partition(|entry| self.is_original(entry));
         for MountInfo { path, .. } in binds.into_iter().chain(originals) {
-            // Make the local directory under a bind mount of fstab inaccessible. Otherwise a program that starts before
-            // the new mount could write to the local disk.
+            // A program that starts before the new mount must not write to the local disk.
             if self.lines.iter().any(|line| line.is_bind() && line.target == *path)
                 && let Ok(point) = points::underneath(path)
             {
@@ -229,7 +212,6 @@ impl Mounts {
         Ok(())
     }
 
-    /// Has the node and systemd make their missing mounts, and returns the failures.
     fn mount(&self, has_node_restarted: bool) -> Vec<ExitError> {
         let mut failures = Vec::new();
         if let Some(point) = self.of_node.as_deref().filter(|point| is_missing(point)) {
@@ -258,12 +240,10 @@ impl Bind {
     }
 }
 
-/// Whether no keelfs mount is at this path.
 fn is_missing(point: &Path) -> bool {
     points::found(point) != Found::Ours
 }
 
-/// Fails unless systemd can restart the node, and the node could then mount.
 async fn check_node(local: &Local) -> ExitResult {
     if !manager::has_node_unit() {
         let why = "systemd does not run the node: stop the programs, run `keelfs umount`, and restart the node";
@@ -276,15 +256,13 @@ async fn check_node(local: &Local) -> ExitResult {
     check_cluster(&host::mounts::cluster_of_node(MAJORITY_TIMEOUT_LONG)?, "/").await
 }
 
-/// Fails if a mount would refuse these options, which come from `file`. `tls=` belongs to the connection, and is
-/// skipped.
+/// `tls=` belongs to the connection, and is skipped.
 fn check_options(options: &[String], file: &str) -> ExitResult {
     let of_mount: Vec<String> = options.iter().filter(|option| !option.starts_with(TLS_OPTION)).cloned().collect();
     let parsed = mount_options(&of_mount).and_then(|options| metrics::options(&options));
     parsed.map(drop).context(|| format!("cannot use the options in {file}"))
 }
 
-/// Fails unless a majority responds, and has the directory to mount.
 async fn check_cluster(remote: &Remote, directory: &str) -> ExitResult {
     let found = remote.tree().await?.ask(ask::resolve(directory.as_bytes())).await;
     found.map(drop).map_err(|why: Failure| ExitError::call("mount", format!("{directory} of the tree"), &why))
@@ -292,8 +270,7 @@ async fn check_cluster(remote: &Remote, directory: &str) -> ExitResult {
 
 fn unmount(point: &Path) -> ExitResult {
     let deadline = Instant::now() + BUSY_TIMEOUT;
-    // The mount may be gone already, because the kernel can propagate an earlier unmount to other mount points (see
-    // "shared subtrees" in mount_namespaces(7)).
+    // The mount may be gone already, because the kernel can propagate an earlier unmount to other mount points.
     while !is_missing(point) {
         let is_unmounted = keelfs_fuse::try_unmount(point, Unmount::Clean)
             .context(|| format!("cannot unmount {}", point.display()))?;
@@ -315,7 +292,7 @@ fn unmount(point: &Path) -> ExitResult {
 /// because it may have changes to send.
 fn wait_for_ends(processes: &[Daemon]) {
     let deadline = Instant::now() + MOUNT_END_TIMEOUT;
-    // If an unmount has failed, the mount is still there and its process will not end. Do not wait for that process.
+    // If an unmount has failed, the mount's process will not end.
     for process in processes.iter().filter(|process| process.mount_point().is_some_and(|point| is_missing(&point))) {
         let has_ended = process.wait_ended(deadline);
         if !has_ended {
@@ -328,7 +305,6 @@ pub fn restart_node() -> ExitResult {
     units::order("restart", &[NODE_UNIT.into()], MOUNT_TIMEOUT)
 }
 
-/// Asks the running node to mount, and restarts the node if that does not work.
 fn mount_by_running_node(point: &Path) -> ExitResult {
     let deadline = Instant::now() + RUNNING_NODE_TIMEOUT;
     let asked = manager::begin_mount_of_node();
@@ -357,7 +333,7 @@ fn mount_line(line: &FstabLine) -> ExitResult {
     Ok(())
 }
 
-/// Fails unless the source of a bind mount is in a keelfs mount. Otherwise the bind mount would show a local directory.
+/// Without its source, the bind mount would show a local directory.
 fn check_source(source: &Path, target: &Path) -> ExitResult {
     if source.ancestors().all(is_missing) {
         return Err(ExitError::failed(format!("cannot mount {}: its source is not mounted", target.display())));

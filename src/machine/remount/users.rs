@@ -1,13 +1,11 @@
-//! For `keelfs remount`: stops the services and containers that use the mounts, and starts them again.
+//! Stops the services and containers that use the mounts, and starts them again.
 //!
-//! A mount can be replaced only when nothing holds it. For example, a web server with a volume in the mount is stopped
-//! before the unmount, and started afterwards. keelfs stops only what it can start again without harm. For any other
-//! user, such as a shell or a running job, the command fails. A *job* is a container or service that is meant to run
-//! only once, so another start could repeat its work.
+//! keelfs stops only what it can start again without harm. For any other user, such as a shell or a running job, the
+//! command fails.
 //!
 //! A service is stopped if its unit is ordered after a mount (`After=`), or if it *owns*, that is starts and stops, a
-//! container that uses a mount. systemd then also stops the *dependents* of the service, the units that require it. It
-//! is not enough that a process of a service uses a mount: that process may be a login under sshd, or a job under cron.
+//! container that uses a mount. It is not enough that a process of a service uses a mount: that process may be a login
+//! under sshd, or a job under cron.
 
 use super::mounts::Mounts;
 use crate::console::{shell_word, warn};
@@ -21,10 +19,10 @@ use crate::host::units::{self, Unit};
 use keelfs_base::proc;
 use std::time::{Duration, Instant};
 
-/// How long all services may take to stop, or to start. Each has its own limit too.
+/// For all services together. Each has its own limit too.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// How often the containers are listed and stopped. One round may not be enough: while a slow container stops, Swarm
-/// may already start a successor for another container.
+/// One round may not be enough: while a slow container stops, Swarm may already start a successor for another
+/// container.
 const ROUNDS_MAX: usize = 3;
 /// A stop that takes this long gets a warning. By default, Docker and Podman wait twice as long before they kill a
 /// container that ignores its stop signal.
@@ -48,12 +46,9 @@ pub fn check(mounts: &Mounts) -> ExitResult {
         return Err(ExitError::failed(why));
     }
 
-    // Check that this command can restart each container that no service owns. The other containers stop and start with
-    // their services.
-    //
-    // Only Podman labels a container with its owner. So a service may call Docker or Podman although no label names
-    // it. Such a service may own any of the containers. The check is then left to `stop_users`, which makes it when the
-    // services have stopped and only ownerless containers are left.
+    // Only Podman labels a container with its owner. So a service that calls Docker or Podman without such a label may
+    // own any of the containers. The check of the ownerless containers is then left to `stop_users`, which makes it
+    // when the services have stopped.
     let owns = |service: &Unit, container: &Container| container.unit.as_ref() == Some(&service.name);
     let has_labeled_container = |service: &Unit| containers.iter().any(|container| owns(service, container));
     let has_unknown_owner = services.iter().any(|service| !has_labeled_container(service) && calls_engine(service));
@@ -82,19 +77,16 @@ fn in_use(users: &[MountUser]) -> ExitError {
     ))
 }
 
-/// Whether a service seems to run containers: its commands or its processes name Docker or Podman.
 fn calls_engine(service: &Unit) -> bool {
     let names_engine = |text: &str| text.contains("docker") || text.contains("podman");
     let mut processes = proc::processes().filter_map(MountUser::read).filter(|process| process.is_in(&service.cgroup));
     names_engine(&service.commands) || processes.any(|process| names_engine(&process.name))
 }
 
-/// Fails if a container could not or should not be started again after a stop.
 fn check_restartable(container: &Container) -> ExitResult {
     let why = match &container.swarm_service {
-        // In Docker Swarm, only a manager machine can tell whether a service is a job. On a worker machine, `is_job`
-        // fails, and the stop is allowed. That cannot repeat a job: keelfs starts a container of Swarm again only by
-        // `replace_task`, which fails on a worker too.
+        // On a worker of Swarm, `is_job` fails, and the stop is allowed. That cannot repeat a job: `replace_task` fails
+        // on a worker too.
         Some(service) if swarm::is_job(service).unwrap_or(false) => "is a job of Swarm".into(),
         None if container.is_deleted_by_stop => "a stop would delete it (--rm)".into(),
         None if container.is_supervised => "only its supervisor may start it".into(),
@@ -109,35 +101,29 @@ fn check_restartable(container: &Container) -> ExitResult {
     )))
 }
 
-/// The running services that are ordered after a mount or own one of its containers, and the units that systemd would
-/// stop together with them. Fails while one of them is a job.
+/// The running services to stop, with the units that systemd would stop together with them. Fails while one of them is
+/// a job.
 fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
     if !manager::has_systemd() {
         return Ok(Vec::new());
     }
 
-    // The units that provide the mounts.
     let mut providers =
         mounts.points().iter().map(|point| manager::mount_unit(point)).collect::<ExitResult<Vec<_>>>()?;
     if mounts.has_node() {
         providers.push(NODE_UNIT.into());
     }
 
-    // The services that start after these units, and the services that own containers. An owned container must be
-    // stopped through its service. If it were stopped directly, the service would delete it, and this command could not
-    // start it again.
+    // An owned container must be stopped through its service. If it were stopped directly, the service would delete it,
+    // and this command could not start it again.
     let mut names: Vec<String> = units::show(&providers)?.into_iter().flat_map(|unit| unit.later).collect();
     let containers = containers(mounts, &mount_users::find(&mounts.entries()))?;
     names.extend(containers.into_iter().filter_map(|container| container.unit));
     names.retain(|name| name.ends_with(".service") && !is_never_stopped(name));
 
-    // A finished job may still count as active (`RemainAfterExit=yes`). Include such a job only if it is a dependent of
-    // an included service: systemd then stops the job too, so it must be started again. Any other finished job needs no
-    // stop, and should not run again.
-    //
-    // 1. Add the dependents. A daemon that depends on a finished job is found only in this step.
-    // 2. Drop all finished jobs.
-    // 3. Add the dependents of the remaining services, which brings back the finished jobs that systemd will stop.
+    // A finished job may still count as active (`RemainAfterExit=yes`). It should run again only if systemd stops it as
+    // a dependent of an included service. The first search finds the daemons that depend on a finished job. The second
+    // brings back the finished jobs that systemd will stop.
     let mut candidates = units::running_with_dependents(names)?;
     candidates.retain(|service| !(service.is_job && service.has_exited));
     let services = units::running_with_dependents(candidates.into_iter().map(|service| service.name).collect())?;
@@ -164,8 +150,7 @@ fn containers(mounts: &Mounts, users: &[MountUser]) -> ExitResult<Vec<Container>
     }
 
     // `users` has only the processes on the present mounts. A container may instead have its volume on an earlier mount
-    // at the same path, such as one whose process was killed. So a container also counts if the host path of one of its
-    // volumes is below a mount point.
+    // at the same path, such as one whose process was killed.
     let (mut pending, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(|container| {
         users.iter().any(|user| is_part_of(user, container))
             || mounts.points().iter().any(|point| container.has_source_in(point))
@@ -178,7 +163,6 @@ fn containers(mounts: &Mounts, users: &[MountUser]) -> ExitResult<Vec<Container>
     Ok(affected)
 }
 
-/// Whether the process is the container's first process, or is in a cgroup that is named after the container's id.
 fn is_part_of(process: &MountUser, container: &Container) -> bool {
     process.pid == container.pid || process.cgroups.iter().any(|path| path.contains(&container.id))
 }
@@ -200,8 +184,7 @@ impl<'a> StoppedUsers<'a> {
         services.chain(self.containers.iter().map(|container| container.name.clone())).collect()
     }
 
-    /// Stops all users of the mounts. Services come first, because a service may stop its own containers. Between the
-    /// steps, an error of `may_continue` ends the work.
+    /// Services come first, because a service may stop its own containers.
     pub fn stop_users(&mut self, mounts: &Mounts, may_continue: &mut dyn FnMut() -> ExitResult) -> ExitResult {
         self.services = services(mounts)?;
         let names: Vec<String> = self.services.iter().map(|service| service.name.clone()).collect();
@@ -237,11 +220,11 @@ impl<'a> StoppedUsers<'a> {
         engines::in_parallel(containers, stop_container).into_iter().collect()
     }
 
-    /// Starts all that was stopped, and returns the failures. No failure keeps the others from starting.
+    /// No failure keeps the others from starting.
     pub fn start_again(&mut self) -> Vec<ExitError> {
         let mut failures = Vec::new();
         self.containers.sort_by_key(Container::start_order);
-        // Only Swarm can start its own containers; `replace_task` below sees to those.
+        // Only Swarm can start its own containers.
         for container in self.containers.iter().filter(|container| container.swarm_service.is_none()) {
             self.tell("starting", &container.name);
             failures.extend(container.start().err());
@@ -250,8 +233,7 @@ impl<'a> StoppedUsers<'a> {
         let mut awaited = Vec::new();
         for service in &self.services {
             self.tell("starting", &service.name);
-            // A one-shot unit with Restart=, such as the nightly backup, stays "activating" until its work is done. If
-            // the unit was in that state before the stop, start it without waiting.
+            // A one-shot unit with Restart=, such as the nightly backup, stays "activating" until its work is done.
             if service.state == "activating" {
                 failures.extend(units::begin_anew(&service.name).err());
             } else {
@@ -271,7 +253,7 @@ impl<'a> StoppedUsers<'a> {
     }
 }
 
-/// Stops a container, and warns if it is slow: all other users stay stopped until the slowest container has ended.
+/// All other users stay stopped until the slowest container has ended.
 fn stop_container(container: &Container) -> ExitResult {
     let begun = Instant::now();
     container.stop()?;
@@ -282,9 +264,8 @@ fn stop_container(container: &Container) -> ExitResult {
     Ok(())
 }
 
-/// Swarm does not restart a stopped container, which it calls a *task*, but creates a successor. If this container was
-/// a task, this makes sure that it gets one. Only a manager machine can do that, so on a worker this warns. If no
-/// successor appears there, the process of the new mount reports that as a problem.
+/// Only a manager of Swarm can make sure that a task gets a successor. If none appears on a worker, the process of the
+/// new mount reports that as a problem.
 fn replace_task(container: &Container) {
     if let Some(service) = &container.swarm_service
         && swarm::replace(container, service).is_err()

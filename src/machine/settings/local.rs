@@ -1,8 +1,7 @@
 //! The node of this machine, as subcommands find it: by their flags, or else by the machine's settings.
 //!
-//! After `keelfs setup`, root can run `keelfs status` without any flag. The settings name the data directory and the
-//! certificate, and the data directory names the cluster and its members. A client has no data directory, and lists the
-//! nodes in [`NODES`] instead.
+//! The settings name the data directory and the certificate, and the data directory names the cluster and its members.
+//! A client has no data directory, and lists the nodes in [`NODES`] instead.
 
 use super::{SETTINGS, Settings};
 use crate::console::shell_word;
@@ -16,16 +15,15 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
-/// The unit file of the node's service, as the package installs it.
 pub(crate) const SERVICE: &str = "/usr/lib/systemd/system/keelfs.service";
-/// The file that lists the nodes, in the syntax of `--node`, on a machine that `keelfs setup` has made a client.
+/// Written by `keelfs setup`, in the syntax of `--node`.
 pub(crate) const NODES: &str = "/etc/keelfs/nodes";
 
 /// Where this machine's node has its data and its settings. The node need not exist.
 pub struct Local {
-    /// The data directory. A flag may have named another one than the settings do.
+    /// A flag may have named another directory than the settings do.
     pub data: PathBuf,
-    /// The path of the settings file, and the settings in it. `None`: no settings file applies.
+    /// The settings, with the path of their file.
     pub settings: Option<(PathBuf, Settings)>,
 }
 
@@ -47,16 +45,12 @@ impl Local {
         Ok(Some((Uuid::nil(), nodes)))
     }
 
-    /// The certificate directory to pass to `client::load_keys`. The first of these cases applies:
-    ///
-    /// 1. A flag has `named` a directory: that directory.
-    /// 2. The environment variable KEELFS_TLS is set: `None`, for which `load_keys` reads the variable itself.
-    /// 3. The settings name a directory with a readable key: that directory.
-    /// 4. Otherwise `None`, and no certificate is used.
+    /// The certificate directory to pass to `client::load_keys`. A directory that a flag has `named` comes first, then
+    /// KEELFS_TLS, and then the settings. The variable gives `None`, for which `load_keys` reads it itself.
     pub fn keys(&self, named: Option<&Path>) -> Option<PathBuf> {
         let has_variable = std::env::var_os(KEYS_VARIABLE).is_some_and(|text| !text.is_empty());
         let configured = self.settings.as_ref().and_then(|(_, settings)| settings.tls.as_deref());
-        // The settings of the package name a directory even on machines without a certificate, so check for the key.
+        // The settings of the package name a directory even on machines without a certificate.
         let has_key = |keys: &Path| File::open(keys.join("key.pem")).is_ok();
         let from_settings = configured.filter(|keys| !has_variable && has_key(keys));
         named.or(from_settings).map(Path::to_owned)
@@ -77,12 +71,10 @@ impl Local {
         is_denied(&self.data) || settings.tls.as_ref().is_some_and(is_denied)
     }
 
-    /// Opens the data directory. If there seems to be none, the error names the likely cause.
     pub fn open_node(&self) -> ExitResult<DataDirectory> {
         if !DataDirectory::exists(&self.data) {
             self.check_access()?;
-            // `NODES` describes the installation of the package. It explains nothing if the user has named other
-            // settings or another data directory.
+            // `NODES` explains nothing if the user has named other settings or another data directory.
             let is_about_package = self.settings_of_service().is_some();
             if is_about_package && Path::new(NODES).exists() {
                 return Err(ExitError::failed("this machine is a client, and has no node"));
@@ -98,18 +90,17 @@ impl Local {
         Ok(())
     }
 
-    /// The settings, if they are those that the service of the package uses.
     pub fn settings_of_service(&self) -> Option<&Settings> {
         self.settings_of_node().filter(|(file, _)| *file == Path::new(SETTINGS)).map(|(_, settings)| settings)
     }
 
-    /// The settings and their file, unless a flag has named another data directory.
+    /// `None` if a flag has named another data directory.
     pub(crate) fn settings_of_node(&self) -> Option<(&Path, &Settings)> {
         let (file, settings) = self.settings.as_ref()?;
         is_same(&settings.data, &self.data).then_some((file, settings))
     }
 
-    /// The default address at which other machines reach the node: where it listens, or else this machine's host name.
+    /// The default address at which other machines reach the node.
     pub fn address(&self) -> ExitResult<NodeAddress> {
         match self.settings.as_ref().and_then(|(_, settings)| settings.listen) {
             Some(listen) if !listen.ip().is_unspecified() => Ok(listen.into()),
@@ -127,7 +118,6 @@ impl Local {
         }
     }
 
-    /// The command that starts this node, for a message.
     pub fn start_command(&self) -> String {
         let data = shell_word(&self.data);
         match &self.settings {
@@ -143,18 +133,16 @@ impl Local {
     }
 }
 
-/// The addresses of the members that a data directory lists, without that of its own node.
 pub fn other_members(own: &DataDirectory) -> NodeList {
     let others = own.members.iter().filter(|(member, _)| **member != own.node);
     NodeList(others.map(|(_, address)| address.clone()).collect())
 }
 
-/// The addresses of the members that a data directory lists, with its own node first.
 pub fn members(own: &DataDirectory) -> NodeList {
     NodeList(own.address().cloned().into_iter().chain(other_members(own).0).collect())
 }
 
-/// Whether two lists name at least one common node. `None`: the names of a list cannot be looked up.
+/// `None`: the names of a list cannot be looked up.
 pub fn have_common_node(some: &NodeList, others: &NodeList) -> Option<bool> {
     if some.0.iter().any(|node| others.0.contains(node)) {
         return Some(true);
@@ -166,21 +154,19 @@ pub fn have_common_node(some: &NodeList, others: &NodeList) -> Option<bool> {
     Some(some.iter().any(|node| others.iter().any(|other| is_same_node(*node, *other))))
 }
 
-/// Whether two addresses lead to the same node. All IP addresses of this machine count as equal, because a machine has
-/// several, and often resolves its own name to a loopback address.
+/// All IP addresses of this machine count as equal, because a machine has several, and often resolves its own name to a
+/// loopback address.
 fn is_same_node(one: SocketAddr, other: SocketAddr) -> bool {
     // A socket can be bound only to an address of this machine.
     let is_here = |address: SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
     one == other || (one.port() == other.port() && is_here(one) && is_here(other))
 }
 
-/// Whether two paths are equal once they are made absolute and, if they exist, freed of symbolic links.
 pub fn is_same(one: &Path, other: &Path) -> bool {
     let whole = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
     whole(one) == whole(other)
 }
 
-/// This machine's host name, with the port of `listen`. Fails if other machines evidently cannot use the name.
 fn own_name(listen: Option<SocketAddr>) -> ExitResult<NodeAddress> {
     let name =
         std::fs::read_to_string("/proc/sys/kernel/hostname").context(|| "cannot read this machine's name".into())?;

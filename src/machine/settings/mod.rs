@@ -2,8 +2,6 @@
 //!
 //! The settings are a TOML file. Each setting is also a flag of `keelfs serve`, so the module `cli` parses the file
 //! together with the flags, and passes on [`Settings`]. This module only reads and edits the text of the file.
-//! [`local`] finds the node and the cluster that the settings describe, and [`remedy`] tells the owner of a broken node
-//! how to replace it.
 
 pub mod local;
 pub mod remedy;
@@ -15,15 +13,13 @@ use std::path::{Path, PathBuf};
 use toml::Spanned;
 use toml::de::DeTable;
 
-/// The data directory of a node, unless `--data` says otherwise. The service of the package uses this default.
+/// The default, which the service of the package uses.
 pub const DATA_DIRECTORY: &str = "/var/lib/keelfs";
 /// The settings that the service of the package uses.
 pub const SETTINGS: &str = "/etc/keelfs/keelfs.toml";
 /// Where the first machine keeps the CA.
 pub const AUTHORITY: &str = "/etc/keelfs/authority";
-/// The default mount point.
 pub const MOUNT_POINT: &str = "/srv/shared";
-/// At most this much of a settings file is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The settings that matter outside the node's process. `keelfs serve --help` explains them.
@@ -42,7 +38,7 @@ pub fn read(file: &Path) -> std::io::Result<String> {
     Ok(text)
 }
 
-/// Sets a key in the text of valid settings, and returns the new text. Comments and the other lines stay.
+/// Sets a key in the text of valid settings. Comments and the other lines stay.
 pub fn with_value(text: &str, key: &str, value: &toml::Value) -> String {
     let table = DeTable::parse(text).ok();
     match table.and_then(|table| table.get_ref().get(key).map(Spanned::span)) {
@@ -52,8 +48,8 @@ pub fn with_value(text: &str, key: &str, value: &toml::Value) -> String {
     }
 }
 
-/// Reads one path, such as `data`, from [`SETTINGS`]. This is for the systemd generator, which runs before the network
-/// is up. It cannot load all settings, because that would resolve the host names in them.
+/// Reads one path, such as `data`, from [`SETTINGS`]. The systemd generator runs before the network is up, and cannot
+/// load all settings, because that would resolve the host names in them.
 pub(crate) fn path_of_package(key: &str) -> Option<PathBuf> {
     let settings: toml::Table = read(Path::new(SETTINGS)).ok()?.parse().ok()?;
     settings.get(key)?.as_str().map(PathBuf::from)

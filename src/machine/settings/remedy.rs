@@ -1,8 +1,7 @@
 //! Tells the owner of a node that can never start again, because it is damaged or was removed, how to replace it.
 //!
-//! The command for that, the *remedy*, depends on the machine. If keelfs runs as the service of its package, it is
-//! `keelfs setup --rejoin`. Otherwise it is `keelfs join` or `keelfs member replace`, with the right flags. Lower
-//! layers do not know which case applies. So their errors give only the cause, and this module appends the remedy.
+//! The command for that, the *remedy*, depends on whether keelfs runs as the service of its package. Lower layers do
+//! not know that. So their errors give only the cause, and this module appends the remedy.
 
 use super::SETTINGS;
 use super::local::other_members;
@@ -15,40 +14,34 @@ use std::path::Path;
 pub(crate) const WITH_INVITATION: &str = "run `keelfs setup --rejoin --invitation -`, and paste an invitation from the machine \
                                    with the CA";
 
-/// A new node can join only a cluster that still has a majority.
 const NEEDS_MAJORITY: &str = "If no majority is left without this node, see docs/recovery.md. ";
 
-/// Add the remedy to an error of `keelfs serve`, if the node can never start again. The paths are the node's settings
-/// file, data directory and certificate directory.
+/// Adds the remedy to an error of `keelfs serve`, if the node can never start again.
 pub fn explain(error: ExitError, config: Option<&Path>, data: &Path, keys: Option<&Path>) -> ExitError {
     // `keelfs setup` works only with the settings file of the package, and only with certificates.
     let can_use_setup = config == Some(Path::new(SETTINGS)) && keys.is_some();
     with_remedy(error, data, if can_use_setup { of_package(data) } else { by_hand(data, keys) })
 }
 
-/// Like [`explain`], for the node that the settings of the package describe.
 pub(crate) fn explain_for_package(error: ExitError, data: &Path) -> ExitError {
     with_remedy(error, data, of_package(data))
 }
 
-/// Appends the remedy if the node is damaged or was removed. Any other error stays as it is.
 fn with_remedy(error: ExitError, data: &Path, remedy: String) -> ExitError {
     if error.exit != Exit::Damaged && !DataDirectory::is_removed(data) {
         return error;
     }
-    // The remedy needs a majority. If the node was removed, or its cluster was replaced, then a cluster is known to
-    // work without the node. In any other case that is unknown, so the message also says what to do without a majority.
+    // The remedy needs a majority, which is known to exist without the node only if the node is excluded.
     let has_working_cluster = DataDirectory::read_identity(data).is_ok_and(|identity| is_excluded(&identity));
     let condition = if has_working_cluster { "" } else { NEEDS_MAJORITY };
     ExitError::new(error.exit, format!("{}. {condition}For a new node on this machine, {remedy}", error.message))
 }
 
-/// Whether the node is no longer a member: it was removed, or `keelfs recover` has replaced its cluster by a new one.
 fn is_excluded(identity: &DataDirectory) -> bool {
     identity.removed || identity.is_superseded()
 }
 
-/// The remedy on a machine with the package. Setup needs an invitation only if the node knows no other member.
+/// Setup needs an invitation only if the node knows no other member.
 pub(crate) fn of_package(data: &Path) -> String {
     match DataDirectory::read_identity(data) {
         Ok(identity) if identity.members.len() > 1 => "run `keelfs setup --rejoin`".into(),
@@ -56,7 +49,6 @@ pub(crate) fn of_package(data: &Path) -> String {
     }
 }
 
-/// The remedy for a node that was set up without the package.
 fn by_hand(data: &Path, keys: Option<&Path>) -> String {
     let Ok(identity) = DataDirectory::read_identity(data) else { return "see `keelfs member replace --help`".into() };
     let mut command = match identity.address() {
@@ -65,7 +57,6 @@ fn by_hand(data: &Path, keys: Option<&Path>) -> String {
         _ => format!("keelfs member replace {}", identity.node),
     };
     let word = |path: &Path| shell_word(&std::path::absolute(path).unwrap_or_else(|_| path.into()));
-    // The new node gets a directory beside the old one, such as `/data.new` for `/data`.
     command += &format!(" --data {}", word(&data.with_added_extension("new")));
     if let Some(keys) = keys {
         command += &format!(" --tls {}", word(keys));

@@ -24,12 +24,10 @@ use std::path::Path;
 use std::time::Duration;
 
 const ANSWER_TIME: Duration = Duration::from_secs(10);
-// The fields of a line of fstab, counted from 0.
 const SOURCE_FIELD: usize = 0;
 const OPTIONS_FIELD: usize = 3;
 
-/// Update the list of nodes to the current members, if a node responds. Over the years, every node that the client knew
-/// at its first setup may be replaced.
+/// Over the years, every node that the client knew at its first setup may be replaced.
 pub async fn refresh_nodes(machine: &Machine) -> ExitResult {
     let remote = machine.remote(ANSWER_TIME)?;
     let Ok(roster) = remote.roster().await else { return Ok(()) };
@@ -40,8 +38,6 @@ pub async fn refresh_nodes(machine: &Machine) -> ExitResult {
     remember_nodes(&NodeList(nodes))
 }
 
-/// Writes the list of nodes to [`NODES`]. If the machine is a client already, its lines of fstab get the new list too.
-///
 /// A line of fstab has no id of its cluster, so this client's lines are recognised by the nodes that they name. A line
 /// may still name former nodes, or may have been changed to the new ones already. So a node of either list counts.
 pub fn remember_nodes(nodes: &NodeList) -> ExitResult {
@@ -53,21 +49,19 @@ pub fn remember_nodes(nodes: &NodeList) -> ExitResult {
         .context(|| format!("cannot write {NODES}"))
 }
 
-/// Adds the [addable](options::addable) ones of these options to this client's lines of fstab. Returns whether a line
-/// lacked some.
+/// Returns whether a line of fstab lacked some of these options.
 pub fn add_options(wanted: &[String]) -> ExitResult<bool> {
     let Some(nodes) = fstab::nodes_of_client() else { return Ok(false) };
     edit_fstab(&nodes, |text| with_options(text, wanted))
 }
 
-/// Edit the lines that name one of these nodes. `edit` returns the new text of a line, or `None` to keep it. Returns
-/// whether that has changed the file.
+/// `edit` returns the new text of a line, or `None` to keep it. Returns whether the file has changed.
 fn edit_fstab(nodes: &NodeList, edit: impl Fn(&str) -> Option<String>) -> ExitResult<bool> {
     let what = || format!("cannot change {FSTAB}");
     if !Path::new(FSTAB).exists() {
         return Ok(false);
     }
-    // fstab may be a symlink. Replace the file that it points to, and not the link.
+    // fstab may be a symlink.
     let file = fs::canonicalize(FSTAB).context(what)?;
     let old = fs::read(&file).context(what)?;
 
@@ -84,7 +78,7 @@ fn edit_fstab(nodes: &NodeList, edit: impl Fn(&str) -> Option<String>) -> ExitRe
     Ok(true)
 }
 
-/// The line with these nodes in its source. `None`: it names exactly these nodes, in whatever order and spelling.
+/// `None`: the line names exactly these nodes, in whatever order and spelling.
 fn with_nodes(text: &str, nodes: &NodeList) -> Option<String> {
     let nodes_in_line = FstabLine::parse(text)?.export().ok()?.nodes.0;
     if nodes_in_line.len() == nodes.0.len() && nodes.0.iter().all(|node| nodes_in_line.contains(node)) {
@@ -98,7 +92,6 @@ fn with_nodes(text: &str, nodes: &NodeList) -> Option<String> {
     Some(format!("{}{nodes}{}", &text[..start], &text[start + list.len()..]))
 }
 
-/// The line with the wanted options added. `None`: it lacks none.
 fn with_options(text: &str, wanted: &[String]) -> Option<String> {
     let missing = options::addable(&keelfs_fuse::split(&FstabLine::parse(text)?.options), wanted);
     if missing.is_empty() {
@@ -113,14 +106,11 @@ fn with_options(text: &str, wanted: &[String]) -> Option<String> {
     Some(format!("{}{separator}{}{}", &text[..end], missing.join(","), &text[end..]))
 }
 
-/// The position after a field of a line. Fields count from 0.
 fn end_of_field(text: &str, number: usize) -> Option<usize> {
     let field = text.split_whitespace().nth(number)?;
-    // `field` is a slice of `text`, so the difference of their addresses is the position of the field.
     Some(field.as_ptr().addr() - text.as_ptr().addr() + field.len())
 }
 
-/// Add the line for the client's mount. If the mount point has a line for this cluster, that line stays as it is.
 pub fn add_to_fstab(machine: &Machine, mount: &Path) -> ExitResult {
     let what = || format!("cannot add the mount to {FSTAB}");
     let nodes = fs::read_to_string(NODES).context(|| format!("cannot read {NODES}"))?;
@@ -147,7 +137,6 @@ pub fn add_to_fstab(machine: &Machine, mount: &Path) -> ExitResult {
     fstab.sync_all().context(what)
 }
 
-/// Escapes a field of fstab(5): spaces, control characters and backslashes become octal codes.
 fn escaped(text: &str) -> String {
     let escape = |character: char| {
         if character <= ' ' || character == '\\' { format!("\\{:03o}", u32::from(character)) } else { character.into() }

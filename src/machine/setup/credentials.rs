@@ -1,8 +1,5 @@
-//! Chooses the certificate of this machine: the one that it has, or that of an invitation.
-//!
-//! A new machine takes the certificate of its invitation. If setup is repeated with another invitation, the machine
-//! keeps its certificate, unless `--new-keys` asks for a replacement. Either way, an invitation must not silently
-//! change the role or the scope of a certificate that is in use.
+//! Chooses the certificate of this machine: the one that it has, or that of an invitation. An invitation must not
+//! silently change the role or the scope of a certificate that is in use.
 
 use super::machine::Machine;
 use crate::console::warn;
@@ -12,29 +9,26 @@ use crate::keys::invitation::Invitation;
 use crate::process::children::reload_all;
 use keelfs_net::Keys;
 
-/// The chosen certificate. Setup first uses it to connect to the cluster and to make its checks. If a check fails, or
-/// the user interrupts, the machine must be unchanged. So a new certificate stays in memory until
+/// If a check fails, or the user interrupts, the machine must be unchanged. So a new certificate stays in memory until
 /// [`ChosenKeys::install`].
 pub struct ChosenKeys<'a> {
     pub keys: Keys,
-    /// Where the certificate comes from. `None`: the machine has it already.
+    /// `None`: the machine has the certificate already.
     invitation: Option<&'a Invitation>,
 }
 
 impl<'a> ChosenKeys<'a> {
-    /// Chooses without installing. `replace`: prefer the certificate of the invitation to that of the machine.
+    /// `replace`: prefer the certificate of the invitation to that of the machine.
     pub fn choose(machine: &Machine, invitation: Option<&'a Invitation>, replace: bool) -> ExitResult<ChosenKeys<'a>> {
         let Some(invitation) = invitation else {
             return Ok(ChosenKeys { keys: Keys::load(&machine.keys)?, invitation: None });
         };
-        // A certificate can be loaded only from files. So write it to a temporary directory, which is deleted at once.
+        // A certificate can be loaded only from files.
         let invited = Keys::load(stage(machine, invitation)?.path())?;
         if !machine.has_keys()? {
             return Ok(ChosenKeys { keys: invited, invitation: Some(invitation) });
         }
 
-        // The machine has a certificate. The invitation must be for the same role and scope. It must also come from the
-        // same CA, unless the user has asked for a replacement.
         let directory = machine.keys.display();
         let mismatch = |what: &str| {
             ExitError::failed(format!(
@@ -48,11 +42,9 @@ impl<'a> ChosenKeys<'a> {
             Err(_) if replace => return Ok(ChosenKeys { keys: invited, invitation: Some(invitation) }),
             Err(why) => return Err(why.into()),
         };
-        // Each certificate comes with a copy of its cluster's ledger, which lists the CAs that the cluster trusts.
         if !replace && !own.ledger().shares_authority(&invited.ledger()) {
             return Err(mismatch("another cluster"));
         }
-        // The role is node or client. The limit is the scope of a scoped certificate.
         if own.role() != invited.role() || own.limit() != invited.limit() {
             let advice = "To keep the role and limit, invite the machine again with the --client, --path and --read-only \
                           that `keelfs invite --list` shows. A node can become a client (docs/membership.md)";
@@ -62,7 +54,6 @@ impl<'a> ChosenKeys<'a> {
             return Ok(ChosenKeys { keys: invited, invitation: Some(invitation) });
         }
 
-        // The machine keeps its certificate, unless the ledger that came with the invitation shows it as revoked.
         if invited.ledger().is_revoked(&own.serial()) {
             return Err(ExitError::failed(format!(
                 "the certificate in {directory} is revoked: repeat this with --new-keys"
@@ -78,7 +69,6 @@ impl<'a> ChosenKeys<'a> {
         self.invitation.is_some()
     }
 
-    /// Writes a new certificate to the machine's directory. If it replaces one, the node and the mounts reload it.
     pub fn install(&self, machine: &Machine) -> ExitResult {
         let Some(invitation) = self.invitation else { return Ok(()) };
         if !machine.has_keys()? {
@@ -89,8 +79,6 @@ impl<'a> ChosenKeys<'a> {
     }
 }
 
-/// Writes the certificate of an invitation to a temporary directory beside the machine's certificate directory. The
-/// temporary directory is deleted when the result is dropped, unless it was installed.
 fn stage(machine: &Machine, invitation: &Invitation) -> ExitResult<StagingDirectory> {
     let staged = StagingDirectory::of(&machine.keys)?;
     invitation.write_keys(staged.path())?;

@@ -1,12 +1,7 @@
-//! Gives this machine its certificate, and makes it a node or a client of a cluster. There are three ways:
+//! Gives this machine its certificate, and makes it a node or a client of a cluster.
 //!
-//! * [`create_cluster`]: the first machine creates the CA and a cluster of one node.
-//! * [`accept`]: each further machine brings an invitation.
-//! * [`rejoin`]: a machine whose node is damaged or was removed gets a new node.
-//!
-//! `machine.save()` writes the flags of `keelfs setup` to the settings file, and a later setup cannot change saved
-//! flags. So each function checks all that it can before it saves or changes anything. If a check fails, the user can
-//! repeat the setup with other flags.
+//! A later setup cannot change the flags that `machine.save()` has written. So each function checks all that it can
+//! before it saves or changes anything. If a check fails, the user can repeat the setup with other flags.
 
 use super::client;
 use super::credentials::ChosenKeys;
@@ -31,10 +26,9 @@ use std::path::Path;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// How long the cluster may take to respond, and to add a member.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Create a cluster. If this machine is a node or a client already, only update its settings.
+/// If this machine is a node or a client already, this only updates its settings.
 pub async fn create_cluster(machine: &Machine, address: Option<NodeAddress>) -> ExitResult {
     if machine.node()?.is_some() {
         return machine.save();
@@ -45,8 +39,8 @@ pub async fn create_cluster(machine: &Machine, address: Option<NodeAddress>) -> 
     }
 
     // This machine may have had a node whose disk is now lost or not mounted. A new cluster would then show an empty
-    // tree, while the real cluster runs elsewhere. There are two signs of a former node: a certificate from the CA of
-    // another machine, and the file `founded`, which this function writes as its last step.
+    // tree, while the real cluster runs elsewhere. The signs of a former node are a certificate from the CA of another
+    // machine, and the file `founded`.
     let authority = Authority(Path::new(AUTHORITY));
     let has_authority = !entries(authority.directory())?.is_empty();
     let founded = authority.directory().join("founded");
@@ -63,8 +57,7 @@ pub async fn create_cluster(machine: &Machine, address: Option<NodeAddress>) -> 
     let address = machine.address(address)?;
     let what = || format!("give another --address: no node can listen at {address}");
     address.looked_up().await.context(what)?;
-    // Test that the node can listen at the address. `answer_at` listens, and sends a token to whoever connects. Here
-    // any token will do, because the listener is dropped at once, which frees the port for the node.
+    // Test that the node can listen at the address. Any token will do, because the listener is dropped at once.
     drop(answer_at(&address, Uuid::nil()).await.context(what)?);
 
     if !has_authority {
@@ -95,8 +88,8 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
     if let Some(own) = &node
         && own.cluster != invitation.cluster
     {
-        // A node cannot move to another cluster. `check_lineage` fails if the two clusters are unrelated. If it passes,
-        // `keelfs recover` has made the invitation's cluster from the node's, and the machine needs a new node.
+        // If `check_lineage` passes, `keelfs recover` has made the invitation's cluster from the node's, and the
+        // machine needs a new node.
         check_lineage(own, invitation.cluster)?;
         return Err(ExitError::failed(
             "the invitation's cluster has replaced that of this node: repeat this with --rejoin",
@@ -107,11 +100,9 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
 
     // A machine that is a node already can only get a new certificate and new settings.
     if let Some(own) = &node {
-        // A node cannot serve with the certificate of a client.
         check_keys(Some(&credentials.keys))?;
-        // An invitation for a *witness*, a node that keeps only recent file data, suits only a node of that kind. A
-        // running witness marks its data directory. Without the mark, this may still be a witness that has not run yet,
-        // so ask the cluster.
+        // A running witness marks its data directory. Without the mark, this may still be a witness that has not run
+        // yet, so ask the cluster.
         if invitation.witness && !witness::is_marked(&own.path) {
             let remote = connect(&nodes, invitation.cluster, &credentials.keys).await?;
             check_witness(&remote, own).await?;
@@ -125,7 +116,6 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
         return machine.save();
     }
 
-    // Otherwise the role in the certificate decides whether the machine becomes a client or a node.
     let remote = connect(&nodes, invitation.cluster, &credentials.keys).await?;
     if credentials.keys.role() == Role::Client {
         if choices.data.is_some() || choices.replace.is_some() {
@@ -159,7 +149,6 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
     // Lock the data directory, so that the old node cannot start while it is being replaced.
     let lock = if has_data { DirectoryLock::acquire(&machine.data).map(Some) } else { Ok(None) };
     let _lock = match lock {
-        // A node that runs is not replaced. Only its settings, and perhaps its certificate, are updated.
         Err(StorageError::InUse { .. }) => {
             warn("this machine's node runs, and stays. To replace it, first run `systemctl stop keelfs`");
             return match invitation {
@@ -176,7 +165,6 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
         _ => return Err(ExitError::failed(format!("this machine knows no other node: {WITH_INVITATION}"))),
     };
     let credentials = ChosenKeys::choose(machine, invitation, choices.new_keys)?;
-    // The new node cannot serve with the certificate of a client.
     check_keys(Some(&credentials.keys))?;
     // The nil id accepts any cluster, because `keelfs recover` may have given the cluster a new id.
     let remote = connect(&nodes, Uuid::nil(), &credentials.keys).await?;
@@ -198,8 +186,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
             kept.display()
         ));
     }
-    // A mount serves only the cluster with which it has started. If `keelfs recover` has replaced that cluster,
-    // unmount.
+    // A mount serves only the cluster with which it has started.
     if old.is_some_and(|old| old.cluster != cluster)
         && let Some(mount) = &machine.mount
         && points::found(mount) == Found::Ours
@@ -211,7 +198,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
     plan.carry_out(&remote, machine).await
 }
 
-/// Fails unless the node is a witness, because an invitation cannot change the kind of a node that exists.
+/// An invitation cannot change the kind of a node that exists.
 async fn check_witness(remote: &Remote, own: &DataDirectory) -> ExitResult {
     if remote.witnesses(&remote.roster().await?).await?.contains(&own.node) {
         return Ok(());
@@ -223,7 +210,6 @@ async fn check_witness(remote: &Remote, own: &DataDirectory) -> ExitResult {
     )))
 }
 
-/// Fails unless `cluster` is the cluster of the node `own`, or `keelfs recover` has made it from that cluster.
 fn check_lineage(own: &DataDirectory, cluster: Uuid) -> ExitResult {
     if cluster == own.cluster || lineage::supersedes(cluster, own.cluster) {
         return Ok(());
@@ -237,7 +223,6 @@ fn check_lineage(own: &DataDirectory, cluster: Uuid) -> ExitResult {
     )))
 }
 
-/// Connects to the cluster, and checks that a node responds.
 async fn connect(nodes: &NodeList, cluster: Uuid, keys: &Keys) -> ExitResult<Remote> {
     // A name that does not resolve is only a warning: one lost member must not keep new machines out.
     for node in &nodes.0 {

@@ -1,8 +1,8 @@
 //! Decides how this machine's new node becomes a member.
 //!
-//! The members may already list a node at this machine's address. For example, the machine was reinstalled after a disk
-//! failure, and its former node is still a voter. The new node must then replace that node. So the decision is made
-//! first, with all checks and without any change. The caller carries it out when it has saved its settings.
+//! The members may already list a node at this machine's address, as after a reinstallation. The new node must then
+//! replace that node. The decision is made first, with all checks and without any change. The caller carries it out
+//! when it has saved its settings.
 
 use super::machine::Machine;
 use crate::console::warn;
@@ -18,24 +18,22 @@ use keelfs_raft::{MemberChange, NodeKind, TargetRole};
 const REMINDER: &str = "if the former machine made nightly backups, turn them on again with `keelfs nightly on` \
                         (docs/nightly.md). Also check that /etc/cron.d/keelfs has its line (docs/operating.md)";
 
-/// How the new node becomes a member.
 pub enum JoinPlan {
     /// `keelfs member add`, or an interrupted setup, has added the node already. It only lacks its data directory.
     Reserved(NodeId),
-    /// A member must be added.
     New {
         address: NodeAddress,
         /// The member that the new node replaces once it has all data.
         replaces: Option<NodeId>,
         /// A former node of this machine that has never become a voter. It is removed first.
         abandoned: Option<NodeId>,
-        /// Data node or witness. `None`: the kind of the replaced node, or else a data node.
+        /// `None`: the kind of the replaced node, or else a data node.
         kind: Option<NodeKind>,
     },
 }
 
 impl JoinPlan {
-    /// Makes the plan, and changes nothing. `replace`: the node that the user has named for replacement.
+    /// `replace`: the node that the user has named for replacement.
     pub async fn prepare(
         remote: &Remote,
         address: NodeAddress,
@@ -47,17 +45,14 @@ impl JoinPlan {
         let mut replaces = replace.map(|name| find_member(&roster, name)).transpose()?;
         let mut abandoned = None;
 
-        // Examine the members that have this machine's address. They are former or reserved nodes of this machine.
         for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.member.address == address.to_string()) {
             let has_never_started = entry.incarnation.is_none();
             let is_of_wanted_kind = witnesses.contains(&node) == is_witness;
             if has_never_started && is_of_wanted_kind {
                 return Ok(JoinPlan::Reserved(node));
             }
-            // This member must go, because the new node cannot take its id. Either the member has started before, and
-            // may have voted or stored entries, which an empty disk has forgotten. Or its id was reserved for the wrong
-            // kind: for a data node instead of a witness, or the reverse. A voter is replaced, unless the user has
-            // named another node for replacement. A member without a vote is removed.
+            // The new node cannot take this member's id. Either the member may have voted or stored entries, which an
+            // empty disk has forgotten. Or its id was reserved for the wrong kind of node.
             if entry.voter {
                 replaces = replaces.or(Some(node));
             } else {
@@ -65,9 +60,8 @@ impl JoinPlan {
             }
         }
 
-        // Make sure that the address leads to this machine: this process listens there, and the members try to connect.
-        // If the address belongs to another machine with the same host name, the check fails, and that machine's node
-        // is not replaced by mistake. `RESERVE_FIRST` is only a piece of advice for the error message.
+        // If the address belongs to another machine with the same host name, this check fails, and that machine's node
+        // is not replaced by mistake.
         check_address(remote, &address, replaces, RESERVE_FIRST).await.map_err(|error| {
             let advice = "For setup, give --address, or add the name to /etc/hosts of each node";
             ExitError::new(error.exit, format!("{}. {advice}. Port {} must be open", error.message, address.port()))
@@ -104,7 +98,6 @@ impl JoinPlan {
         Ok(JoinPlan::New { address, replaces, abandoned, kind })
     }
 
-    /// Add the member, and create its data directory.
     pub async fn carry_out(self, remote: &Remote, machine: &Machine) -> ExitResult {
         match self {
             JoinPlan::Reserved(node) => init_reserved(remote, &machine.data, node).await,

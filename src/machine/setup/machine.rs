@@ -54,25 +54,20 @@ pub fn lock_settings(template: &str) -> ExitResult<File> {
 
 /// The settings that this machine has once setup has saved them.
 pub struct Machine {
-    /// The data directory of the node.
     pub data: PathBuf,
-    /// The certificate directory.
     pub keys: PathBuf,
-    /// The mount point, and the mount options.
     pub mount: Option<PathBuf>,
     pub options: Vec<String>,
     /// Those of the `options` that come from the invitation.
     pub inherited_options: Vec<String>,
     /// Whether `--containers`, or the invitation of a new machine, asks to prepare this machine for containers.
     pub containers: bool,
-    /// The keys of the settings file that the flags change, with their new values.
     changes: Vec<(&'static str, Value)>,
-    /// The setting `listen`, from which [`Machine::address`] derives the default address of the node.
     listen: Option<SocketAddr>,
 }
 
 impl Machine {
-    /// Applies the flags to the `old` settings, which must have been read under [`lock_settings`].
+    /// The `old` settings must have been read under [`lock_settings`].
     pub fn new(old: Settings, choices: &Choices, invitation: Option<&Invitation>) -> ExitResult<Machine> {
         let no_keys =
             || ExitError::failed(format!("{SETTINGS} names no certificate: add tls = \"/etc/keelfs/keys\" to it"));
@@ -103,8 +98,7 @@ impl Machine {
         Ok(machine)
     }
 
-    /// Applies the flags. A flag replaces only a default, and only if the machine `is_new`: neither a node nor a client
-    /// yet.
+    /// A flag replaces only a default, and only if the machine `is_new`: neither a node nor a client yet.
     fn take_flags(&mut self, choices: &Choices, is_new: bool) -> ExitResult {
         if let Some(data) = absolute("--data", &choices.data)?
             && data != self.data
@@ -133,7 +127,6 @@ impl Machine {
         Ok(())
     }
 
-    /// Notes a new value for a key of the settings file, or fails if the flag may not replace the old value.
     fn change(&mut self, key: &'static str, value: Value, is_allowed: bool) -> ExitResult {
         if !is_allowed {
             return Err(ExitError::failed(format!(
@@ -144,7 +137,6 @@ impl Machine {
         Ok(())
     }
 
-    /// The mount options that the administrator wants: by name in `-o`, or through `--containers`.
     pub(crate) fn asked_options(&self, choices: &Choices) -> Vec<String> {
         let mut asked = choices.options.clone();
         if self.containers {
@@ -153,7 +145,6 @@ impl Machine {
         asked
     }
 
-    /// Takes the options of the inviting machine, unless the administrator has declined them with `-o defaults`.
     fn inherit_options(&mut self, invitation: &Invitation) {
         if !self.options.iter().any(|option| option == "defaults") {
             let mut offered = keelfs_fuse::split(&invitation.options);
@@ -163,7 +154,6 @@ impl Machine {
         }
     }
 
-    /// Adds the [addable](options::addable) ones of these options, and returns them.
     fn add_options(&mut self, wanted: &[String]) -> Vec<String> {
         let added = options::addable(&self.options, wanted);
         if !added.is_empty() {
@@ -179,7 +169,6 @@ impl Machine {
         let Some(mount) = &self.mount else { return };
         let mount = points::absolute(mount).unwrap_or_else(|_| mount.clone());
         let lines = fstab::lines_of_client();
-        // Prefer the line for the configured mount point, and then one that is mounted at boot: `false` sorts first.
         if let Some(line) = lines.iter().min_by_key(|line| (line.target != mount, line.has("noauto"))) {
             self.mount = Some(line.target.clone());
         }
@@ -189,7 +178,6 @@ impl Machine {
         self.changes.iter().any(|(key, _)| *key == "options")
     }
 
-    /// Fails if the options are invalid, or nothing can be mounted at the mount point.
     fn check_mount(&self) -> ExitResult {
         mount_options(&self.options)?;
         let Some(mount) = &self.mount else { return Ok(()) };
@@ -209,8 +197,8 @@ impl Machine {
         )))
     }
 
-    /// Creates the mount point, and writes the changed settings. Call this only after all checks have passed. A saved
-    /// value is no longer a default, so the user could not correct it by repeating setup with another flag.
+    /// Call this only after all checks have passed. A saved value is no longer a default, so the user could not correct
+    /// it by repeating setup with another flag.
     pub fn save(&self) -> ExitResult {
         // If something is mounted there, the directory exists, and a dead mount would fail the attempt to create it.
         if let Some(mount) = &self.mount
@@ -219,7 +207,6 @@ impl Machine {
             fs::create_dir_all(mount).context(|| format!("cannot create {}", mount.display()))?;
         }
         if self.containers {
-            // Create the list of the units that must start after the mount, such as Docker's.
             containers::choose()?;
         }
 
@@ -236,17 +223,14 @@ impl Machine {
         durable::replace(Path::new(SETTINGS), new.as_bytes(), mode).context(what)
     }
 
-    /// The cluster of this machine, with the machine's certificate.
     pub fn remote(&self, timeout: Duration) -> ExitResult<Remote> {
         Remote::of_machine(&self.local(), Some(&self.keys), timeout)
     }
 
-    /// The address at which other machines reach this machine's node: the `chosen` one, or else the default.
     pub fn address(&self, chosen: Option<NodeAddress>) -> ExitResult<NodeAddress> {
         chosen.map_or_else(|| self.local().address(), Ok)
     }
 
-    /// These settings, even if not saved yet, in the form in which other subcommands read them from the file.
     fn local(&self) -> Local {
         let settings = Settings {
             data: self.data.clone(),
@@ -266,7 +250,7 @@ impl Machine {
         Ok(!entries(&self.keys)?.is_empty())
     }
 
-    /// The data directory of this machine's node, if it has one. Fails if that node can never start again.
+    /// Fails if this machine's node can never start again.
     pub fn node(&self) -> ExitResult<Option<DataDirectory>> {
         if !DataDirectory::exists(&self.data) {
             return Ok(None);
@@ -277,13 +261,12 @@ impl Machine {
         Ok(Some(own))
     }
 
-    /// The name of this machine's certificate. `None`: the certificate is not from an invitation.
+    /// `None`: the certificate is not from an invitation.
     pub fn name_of_keys(&self) -> Option<String> {
         fs::read_to_string(self.keys.join(NAME)).ok()
     }
 }
 
-/// The absolute form of the path that a flag has given, if any.
 fn absolute(flag: &str, path: &Option<String>) -> ExitResult<Option<PathBuf>> {
     path.as_ref().map(std::path::absolute).transpose().context(|| format!("cannot use {flag}"))
 }

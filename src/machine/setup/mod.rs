@@ -1,8 +1,5 @@
 //! `keelfs setup`: from the installed package to a mounted directory, with one command on each machine.
 //!
-//! For example, `keelfs setup --invitation -` on a second machine installs the certificate and joins the cluster
-//! (`enroll`), enables the service (`start`), and waits until the node votes and the mount works.
-//!
 //! Setup only composes what other commands do: `keys`, `init` or `join`, the service and the mount. Each step is
 //! skipped if its result exists, so a second run completes an interrupted one.
 //!
@@ -28,17 +25,14 @@ use keelfs_raft::{FailureTolerance, TargetRole};
 use machine::{Choices, Machine};
 use std::time::{Duration, Instant};
 
-/// The time limit of a request whose answer only serves for advice to the user.
 const HINT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What this machine has become.
 pub struct SetupOutcome {
-    /// The id of this machine's node. `None`: the machine is a client.
+    /// `None`: the machine is a client.
     pub node: Option<NodeId>,
     pub is_witness: bool,
-    /// How many nodes may fail. `None`: the node does not run, because no service starts it.
+    /// `None`: the node does not run, because no service starts it.
     pub tolerance: Option<FailureTolerance>,
-    /// Whether the cluster has a schedule of snapshots.
     pub has_snapshot_schedule: bool,
 }
 
@@ -56,8 +50,7 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     }
 
     let node = machine.node()?.map(|own| own.node);
-    // A node has its mount options in the settings, which are saved by now. A client has them in `/etc/fstab`, where
-    // the requested options must still be added.
+    // A node has its mount options in the settings, which are saved by now. A client has them in `/etc/fstab`.
     let has_new_options = match node {
         Some(_) => machine.has_new_options(),
         None => client::add_options(&machine.asked_options(choices))?,
@@ -67,7 +60,6 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     }
 
     let tolerance = bring_up_with_progress(machine, node, choices.timeout).await?;
-    // The tolerance is unknown only for a node that no service has started.
     let is_running = tolerance.is_some();
     let is_running_node = node.is_some() && is_running;
     let has_snapshot_schedule =
@@ -77,8 +69,6 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
     Ok(SetupOutcome { node, is_witness, tolerance, has_snapshot_schedule })
 }
 
-/// Runs [`bring_up`], and shows meanwhile how much a new node has copied. If the time runs out while the node copies,
-/// the error includes that progress. `None`: the node does not run, because no service starts it.
 async fn bring_up_with_progress(
     machine: &Machine,
     node: Option<NodeId>,
@@ -106,7 +96,6 @@ async fn has_schedule(machine: &Machine) -> ExitResult<bool> {
     Ok(!schedules.is_empty())
 }
 
-/// Fails if `--address` differs from the address of an existing node.
 fn check_address(machine: &Machine, choices: &Choices) -> ExitResult {
     match (machine.node()?, &choices.address) {
         (Some(own), Some(address)) if own.address() != Some(address) => Err(ExitError::failed(format!(
@@ -117,8 +106,7 @@ fn check_address(machine: &Machine, choices: &Choices) -> ExitResult {
     }
 }
 
-/// Starts the node, or the mount of a client, and waits until it is usable. Returns how many nodes may fail. `None`:
-/// the node does not run, because no service starts it.
+/// `None`: the node does not run, because no service starts it.
 async fn bring_up(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> ExitResult<Option<FailureTolerance>> {
     if node.is_some() {
         let has_service = start::service(machine, deadline).await?;
@@ -132,13 +120,12 @@ async fn bring_up(machine: &Machine, node: Option<NodeId>, deadline: Instant) ->
     Ok(Some(await_usable(machine, node, deadline).await?))
 }
 
-/// Waits until the cluster has a leader, and this machine's node is a full member: it votes, unless it is meant to be a
-/// learner. Then checks that the mount responds, and returns how many nodes may fail.
+/// Waits until the cluster has a leader, and this machine's node has its final role. Then checks that the mount
+/// responds.
 async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> ExitResult<FailureTolerance> {
     let remote = machine.remote(deadline - Instant::now())?;
     let tolerance = loop {
         let roster = remote.roster().await?;
-        // A client has no entry in the list of members, and so waits only for the cluster.
         let own = node.and_then(|node| roster.nodes.get(&node));
         let is_ready = own.is_none_or(|own| {
             let has_final_role = own.voter || own.member.becomes == TargetRole::Learner;
@@ -146,13 +133,12 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
             !is_silent && has_final_role
         });
         let are_voters_changing = roster.changing;
-        // Only the leader's list of the members has a failure tolerance, so `Some` shows that there is a leader.
+        // Only the leader's roster has a failure tolerance.
         if is_ready
             && !are_voters_changing
             && let Some(tolerance) = roster.failure_tolerance()
         {
-            // The leader's tolerance counts on every voter that responds, even on one that is full or far behind. Ask
-            // the voters themselves, and count only those that report no such fault.
+            // The leader's tolerance counts on every voter that responds, even on one that is full or far behind.
             let may_fail = remote.readiness(&roster).await.may_fail();
             break FailureTolerance { may_fail, ..tolerance };
         }

@@ -8,7 +8,7 @@
 use crate::host::fstab;
 use keelfs_fuse::MountOptions;
 
-/// The names of the shared options. The names in one row make the same choice.
+/// The names in one row make the same choice.
 const SHARED: [&[&str]; 11] = [
     &["write-behind"],
     &["consistency"],
@@ -23,19 +23,17 @@ const SHARED: [&[&str]; 11] = [
     &["symfollow", "nosymfollow"],
 ];
 
-/// The options with which this machine mounts, if its settings have `of_settings`. A client mounts through
-/// `/etc/fstab`, which the administrator may have edited since the setup.
+/// A client mounts through `/etc/fstab`, which the administrator may have edited since the setup.
 pub fn of_this_machine(of_settings: &[String]) -> Vec<String> {
     let line = fstab::lines_of_client().into_iter().min_by_key(|line| line.has("noauto"));
     keelfs_fuse::split(&line.map_or_else(|| of_settings.join(","), |line| line.options))
 }
 
-/// The shared ones among these options.
 pub fn shared(options: &[String]) -> Vec<String> {
     options.iter().filter(|option| row_of(option).is_some()).cloned().collect()
 }
 
-/// The shared options of `wanted` that can be added to `own`, because `own` has made no choice about them.
+/// The shared options of `wanted` about which `own` has made no choice.
 pub fn addable(own: &[String], wanted: &[String]) -> Vec<String> {
     let own = keelfs_fuse::split(&own.join(","));
     let is_open = |option: &String| own.iter().all(|chosen| row_of(chosen) != row_of(option));

@@ -7,17 +7,13 @@ use keelfs_net::NodeId;
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
-/// How often the node is asked for its progress.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Without a terminal, as with `ssh HOST keelfs setup`, a new line is printed at this interval.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
-/// The time limit of a request to the nodes.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
-/// Shows the progress until the future is dropped. A client, which has no node, shows nothing.
 pub async fn show(machine: &Machine, node: Option<NodeId>) -> ! {
     let Some(node) = node else { std::future::pending().await };
-    // This line is updated in place, and appears only on a terminal.
     let mut terminal_line = Progress::new();
     let mut next_line_at = Instant::now();
     loop {
@@ -34,7 +30,7 @@ pub async fn show(machine: &Machine, node: Option<NodeId>) -> ! {
     }
 }
 
-/// The progress as text. `None`: the node lacks little or no data, or the cluster cannot tell yet how much it lacks.
+/// `None`: the node lacks little or no data, or the cluster cannot tell yet how much it lacks.
 pub async fn of_node(machine: &Machine, node: NodeId) -> Option<String> {
     let remote = machine.remote(ANSWER_TIME).ok()?;
     let reports = gather(remote.client(), remote.members().await.ok()?).await;

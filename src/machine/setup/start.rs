@@ -10,28 +10,25 @@ use std::time::{Duration, Instant};
 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Enables and starts the node's service. Returns `false` if this machine has no such service.
+/// Returns `false` if this machine has no service for the node.
 pub async fn service(machine: &Machine, deadline: Instant) -> ExitResult<bool> {
     if !manager::has_node_unit() {
         return Ok(false);
     }
     // `enable` also has systemd run keelfs's generator again, which orders other units after the node.
     let started = run(&["systemctl", "--quiet", "enable", "--now", "keelfs"], deadline).await;
-    // The start may have failed because the node was removed while it was down, and has learnt of that only now.
-    // `machine.node()` reads the data directory again, and then fails with advice on how to replace the node. That
-    // error helps more than the one of systemctl, so it goes first.
+    // The start may have failed because the node was removed while it was down. The error of `machine.node()` then
+    // helps more than that of systemctl, so it goes first.
     machine.node()?;
     started?;
     Ok(true)
 }
 
-/// Adds the mount of a client to `/etc/fstab`, and mounts it.
 pub async fn client(machine: &Machine, deadline: Instant) -> ExitResult {
     let Some(mount) = &machine.mount else { return Ok(()) };
     let mount = points::absolute(mount)?;
     add_to_fstab(machine, &mount)?;
     if manager::has_systemd() {
-        // A reload makes systemd read fstab again, and generate a mount unit for the new line.
         manager::reload()?;
     }
     if points::found(&mount) == Found::Ours {
@@ -46,7 +43,7 @@ pub async fn client(machine: &Machine, deadline: Instant) -> ExitResult {
     }
 }
 
-/// Runs a program, whose own error messages go to our standard error. The program is killed at the deadline.
+/// The program's own error messages go to our standard error.
 async fn run(words: &[&str], deadline: Instant) -> ExitResult {
     let line = words.join(" ");
     let advice = "see `journalctl -t keelfs`, and repeat `keelfs setup`";

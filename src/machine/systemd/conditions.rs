@@ -31,7 +31,6 @@ pub fn services_testing(points: &[PathBuf]) -> Vec<(String, &PathBuf)> {
     found
 }
 
-/// The path that this line of a unit tests.
 fn tested_path(line: &str) -> Option<PathBuf> {
     let (key, value) = line.trim().split_once('=')?;
     let is_test = key.starts_with("Condition") || key.starts_with("Assert");
@@ -41,7 +40,6 @@ fn tested_path(line: &str) -> Option<PathBuf> {
     (is_test && path.is_absolute()).then_some(path)
 }
 
-/// The unit files and drop-ins of the services in this directory, each with the name of its service.
 fn files_of_services(directory: &Path) -> Vec<(String, PathBuf)> {
     let mut files = Vec::new();
     for entry in entries(directory) {

@@ -1,13 +1,10 @@
 //! The systemd generator of keelfs (see systemd.generator(7)), which orders other units around the node and the mounts.
 //!
 //! For example, Docker must start after the mount, or its containers would get the empty local directory as a volume.
-//! keelfs does not edit such units. Instead, systemd runs the generator at each boot and reload, and the generator
-//! writes drop-ins such as `docker.service.d/keelfs.conf`. These units get one: the mount units of `/etc/fstab`, the
-//! node's unit, the units that use the mount or have [`conditions`] on it, VPNs, and updatedb.
+//! So the generator writes drop-ins such as `docker.service.d/keelfs.conf`.
 //!
-//! At shutdown, systemd stops units in the reverse order of their start. The *shutdown unit*,
-//! `keelfs-shutdown.service`, ends the mounts and the node when it stops. So whatever they need until then is ordered
-//! before that unit.
+//! The *shutdown unit*, `keelfs-shutdown.service`, ends the mounts and the node when it stops. So whatever they need
+//! until then is ordered before that unit.
 
 use super::{conditions, quadlets};
 use crate::error::{Context, ExitResult};
@@ -34,7 +31,6 @@ const VPNS: &str = "\
 /// settings. In keelfs, they would read the whole tree on each machine, and wait through each outage.
 const INDEXERS: [&str; 3] = ["plocate-updatedb.service", "mlocate-updatedb.service", "updatedb.service"];
 
-/// Writes all drop-ins to the generator's output directory.
 pub fn generate(directory: &Path) -> ExitResult {
     // A VPN must stop after the shutdown unit, so it is ordered before that unit. Ordering the VPN before the node or a
     // mount instead could form a cycle with the VPN's own dependencies. The shutdown unit cannot be part of a cycle,
@@ -46,7 +42,6 @@ pub fn generate(directory: &Path) -> ExitResult {
     for line in fstab::lines() {
         add(directory, &manager::mount_unit(&line.target)?, &drop_in_of_mount(&line))?;
     }
-    // The node needs the disk with its data directory.
     if let Some(data) = settings::path_of_package("data") {
         add(directory, NODE_UNIT, &format!("[Unit]\nRequiresMountsFor={}\n", quoted("", &data)))?;
     }
@@ -64,9 +59,6 @@ pub fn generate(directory: &Path) -> ExitResult {
         add_to(directory, &service, "keelfs-conditions.conf", &format!("[Unit]\nWants={waiter}\nAfter={waiter}\n"))?;
     }
 
-    // Two kinds of units use the mount. The first are listed in `/etc/keelfs/containers`. The second count only on a
-    // machine that was set up for containers: the services that Podman generates from its *quadlet* files, if the file
-    // names a mount point.
     let mut users = containers::units();
     if containers::are_chosen() {
         users.extend(quadlets::services_using(&points));
@@ -77,12 +69,11 @@ pub fn generate(directory: &Path) -> ExitResult {
     Ok(())
 }
 
-/// A path with its prefix, as one word of a unit file. There, a literal `%` is written twice.
+/// In a unit file, a literal `%` is written twice.
 fn quoted(prefix: &str, path: &Path) -> String {
     format!("{:?}", format!("{prefix}{}", path.display()).replace('%', "%%"))
 }
 
-/// Appends text to the drop-in of a unit.
 fn add(directory: &Path, unit: &str, text: &str) -> ExitResult {
     add_to(directory, unit, "keelfs.conf", text)
 }
@@ -107,9 +98,7 @@ fn drop_in_of_user() -> ExitResult<String> {
     Ok(text)
 }
 
-/// The drop-in for the mount unit of a line of fstab.
 fn drop_in_of_mount(line: &FstabLine) -> String {
-    // `keelfs-remount.service` mounts again if the process of the mount is killed.
     let mut text = "[Unit]\nWants=keelfs-remount.service\nBefore=keelfs-shutdown.service\n".to_owned();
     let options = line.options.replace('%', "%%");
     let has_chosen_wait = WAIT_OPTIONS.iter().any(|option| line.has(option));
@@ -122,9 +111,9 @@ fn drop_in_of_mount(line: &FstabLine) -> String {
             text += &format!("After=keelfs.service\n[Mount]\nOptions={options},_netdev\n");
         }
     } else if line.has("_netdev") && line.has("nofail") && !has_chosen_wait {
-        // This is a mount of keelfs as `keelfs setup` writes it for a client. Wait long for the cluster: if the mount
-        // unit fails, systemd never starts the services that need it. With `fg`, the unit counts as starting until the
-        // mount works. The wait does not delay the rest of the boot, because of `nofail`.
+        // This is a line as `keelfs setup` writes it for a client. Wait long for the cluster: if the mount unit fails,
+        // systemd never starts the services that need it. With `fg`, the unit counts as starting until the mount works.
+        // The wait does not delay the rest of the boot, because of `nofail`.
         text += &format!("[Mount]\nOptions={options},fg,retry={BOOT_WAIT}\nTimeoutSec={BOOT_WAIT}\n");
     }
     text

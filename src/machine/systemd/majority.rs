@@ -1,14 +1,13 @@
 //! When several machines shut down together, a majority of the nodes stays until the mounts of all of them have ended.
 //!
 //! For example, a power failure makes three machines shut down at once. If the two fast ones stopped their nodes, the
-//! services of the slow one could not save their data. So each machine announces its shutdown by *notices*, which are
-//! sessions with a known label. There are two kinds:
+//! services of the slow one could not save their data. So each machine announces its shutdown by two intents:
 //!
 //! * [`Intent::Mounts`] is open while the services and mounts of a machine still need the cluster. A node that the
-//!   majority needs waits until all these notices are closed.
+//!   majority needs waits until all these intents are closed.
 //! * [`Intent::Node`] says that a node is about to stop, so that other nodes must not count on it for the majority.
 //!
-//! A node opens its own notice before it reads those of the others. So of two nodes that stop together, at least one
+//! A node opens its own intent before it reads those of the others. So of two nodes that stop together, at least one
 //! knows of the other, and they cannot both rely on each other for the majority.
 
 use crate::remote::{Remote, all_sessions};
@@ -24,25 +23,22 @@ use tokio::time::{sleep, timeout};
 const STAY_TIME_MIN: Duration = Duration::from_secs(5);
 /// How long a needed node waits for the mounts of other machines.
 const STAY_TIME_MAX: Duration = Duration::from_secs(5 * 60);
-/// How long another node may take to close its notice.
+/// How long another node may take to close its intent.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Wait until no other shutdown needs this node. `intent` is the node's open [`Intent::Node`]. The caller then stops
-/// the node. There are two cases:
+/// Waits until no other shutdown needs this node. `intent` is the node's open [`Intent::Node`].
 ///
-/// * A majority remains without this node. This returns the node's notice at once, and the caller must close it after
-///   the node has ended.
-/// * The majority needs this node, or the check has failed. This waits for the mounts, closes the notice itself, and
-///   returns `None`. The caller could not close the notice after the node has ended, because closing a session needs a
-///   majority.
+/// * If a majority remains without this node, this returns the intent at once. The caller must close it after the node
+///   has ended, so that no other node counts on this one meanwhile.
+/// * Otherwise, or if the check has failed, this waits for the mounts, and closes the intent itself, because closing a
+///   session needs a majority.
 pub async fn wait_until_spare(remote: &Remote, intent: Proxy) -> Option<Proxy> {
     let tree = Client::new(intent.clone(), MAJORITY_TIMEOUT_LONG);
     if matches!(does_majority_stay(remote, &tree).await, Ok(true)) {
         return Some(intent);
     }
 
-    // The majority needs this node. Give the other machines time to open their notices, and then wait for their mounts.
     sleep(STAY_TIME_MIN).await;
     let mounts_end = wait_for_end_of(&tree, |other| matches!(other, Intent::Mounts(_)));
     let waited = timeout(STAY_TIME_MAX, mounts_end).await;
@@ -51,27 +47,22 @@ pub async fn wait_until_spare(remote: &Remote, intent: Proxy) -> Option<Proxy> {
     }
     intent.close().await;
 
-    // Stay until the other nodes have closed their notices too, because closing a session needs a majority. A notice
-    // that could not be closed would still exist when the cluster starts again, and would falsely announce a shutdown.
-    // Another node may have just begun its own `STAY_TIME_MIN`, so the time limit includes that wait.
+    // Stay until the other nodes have closed their intents too. An intent that could not be closed would falsely
+    // announce a shutdown when the cluster starts again. Another node may have just begun its own `STAY_TIME_MIN`, so
+    // the time limit includes that wait.
     let nodes_end = wait_for_end_of(&tree, |other| matches!(other, Intent::Node(_)));
     let _ = timeout(STAY_TIME_MIN + NODE_TIMEOUT, nodes_end).await;
     None
 }
 
-/// Whether a majority of the voters is ready, and is not about to stop.
 async fn does_majority_stay(remote: &Remote, tree: &Client) -> Result<bool, Failure> {
-    // Read the notices before asking the nodes. In the other order, this could happen:
-    //
-    // 1. Node 2 responds, and is ready.
-    // 2. Node 2 ends, and its machine then closes its notice.
-    // 3. This function finds no notice of node 2, and counts on a node that has ended.
+    // Read the intents before asking the nodes. In the other order, a node could answer that it is ready, end, and have
+    // its intent closed before the intents are read.
     let intents = all_intents(tree).await?;
     let roster = remote.client().roster(Instant::now() + MAJORITY_TIMEOUT_LONG).await?;
     let mut reports = remote.reports(&roster).await;
-    // `Readiness` does not count a node that is `shutting_down`, which a report says as soon as the node's machine has
-    // begun to shut down. Here only a `Intent::Node` counts. A node without one has yet to make this same check, and
-    // will stay if it is needed.
+    // A report says `shutting_down` as soon as the node's machine has begun to shut down. Here only an `Intent::Node`
+    // counts. A node without one has yet to make this same check, and will stay if it is needed.
     for report in &mut reports {
         report.shutting_down = intents.contains(&Intent::Node(report.id));
     }
@@ -83,7 +74,7 @@ async fn all_intents(tree: &Client) -> Result<Vec<Intent>, Failure> {
     Ok(sessions.iter().filter_map(|session| Intent::parse(&session.label)).collect())
 }
 
-/// Wait until no such notice is left, or the majority is lost.
+/// Also ends when the majority is lost.
 async fn wait_for_end_of(tree: &Client, is_awaited: fn(Intent) -> bool) {
     while all_intents(tree).await.is_ok_and(|intents| intents.into_iter().any(is_awaited)) {
         sleep(POLL_INTERVAL).await;

@@ -24,13 +24,13 @@ use keelfs_base::timing::MAJORITY_TIMEOUT;
 use keelfs_monitor::health;
 use keelfs_node::DataDirectory;
 
-/// Runs after the node's service has stopped. Disables the service if the node has left its cluster.
+/// Runs after the node's service has stopped.
 pub fn retire_if_removed(local: &Local) -> ExitResult {
     if DataDirectory::is_removed(&local.data) { manager::disable_node() } else { Ok(()) }
 }
 
-/// The format of the cluster of this machine's node. Any one node can tell it, so this needs neither a majority nor
-/// this machine's node. Fails on a machine without a node, whose mounts work with any format.
+/// Any one node can tell the format, so this needs no majority. Fails on a machine without a node, whose mounts work
+/// with any format.
 pub async fn format_of_cluster() -> ExitResult<u32> {
     DataDirectory::read_identity(&mounts::data_of_node())?.check_member()?;
     let remote = mounts::cluster_of_node(MAJORITY_TIMEOUT)?;

@@ -11,12 +11,10 @@ use std::path::{Path, PathBuf};
 
 const DIRECTORIES: [&str; 3] = ["/run/containers/systemd", "/etc/containers/systemd", "/usr/share/containers/systemd"];
 
-/// The services of the quadlets that use one of these mount points. The use may be indirect: `web.container` names
-/// `data.volume`, and that quadlet names the mount point.
+/// The use may be indirect: `web.container` names `data.volume`, and that quadlet names the mount point.
 pub fn services_using(points: &[PathBuf]) -> Vec<String> {
     let mut unmatched: Vec<Quadlet> = all().collect();
 
-    // First look for the mount points. Then look for the file name of each quadlet that was found, to find its users.
     let mut sought: Vec<String> = points.iter().map(|point| point.to_string_lossy().into()).collect();
     let mut services = Vec::new();
     while let Some(name) = sought.pop() {
@@ -28,7 +26,6 @@ pub fn services_using(points: &[PathBuf]) -> Vec<String> {
     services
 }
 
-/// The service of each quadlet, with the text of the quadlet.
 pub fn texts_of_services() -> impl Iterator<Item = (String, String)> {
     all().filter_map(|quadlet| Some((quadlet.service()?, quadlet.text)))
 }
@@ -48,12 +45,12 @@ impl Quadlet {
         Some(Quadlet { file_name: file.file_name()?.to_str()?.to_owned(), text: local_files::read(file)? })
     }
 
-    /// Whether a line that is not a comment contains this path or file name, even as part of a longer one.
+    /// The name may also be part of a longer one.
     fn mentions(&self, name: &str) -> bool {
         self.text.lines().any(|line| !line.trim_start().starts_with(['#', ';']) && line.contains(name))
     }
 
-    /// The name of the generated service. `None`: the quadlet runs no container; it may describe a volume, for example.
+    /// `None`: the quadlet runs no container; it may describe a volume, for example.
     fn service(&self) -> Option<String> {
         let stem = self.file_name.strip_suffix(".container").or(self.file_name.strip_suffix(".kube"))?;
         let chosen = self.text.lines().find_map(|line| line.trim().strip_prefix("ServiceName="));

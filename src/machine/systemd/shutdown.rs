@@ -1,19 +1,12 @@
 //! The order of a shutdown: services stop, then the mounts send their last changes and close their sessions, then the
 //! node stops. The network is up until the end.
 //!
-//! This is the stop command of `keelfs-shutdown.service`. systemd stops units in the reverse order of their start. No
-//! unit is ordered to start after this unit, so systemd runs this command as soon as the shutdown begins. This unit
-//! is ordered to start after the node, the mounts of fstab and the network, so systemd stops those only when this
-//! command has ended.
+//! This is the stop command of `keelfs-shutdown.service`. No unit is ordered to start after this unit, so systemd runs
+//! this command as soon as the shutdown begins. This unit is ordered to start after the node, the mounts of fstab and
+//! the network, so systemd stops those only when this command has ended.
 //!
-//! Other machines may shut down at the same time, while our services still need a majority to save their data. So the
-//! machines inform each other by *notices*. A notice is a session in the cluster with a known label, which other
-//! machines see in the list of sessions (see `majority`). This machine opens two kinds:
-//!
-//! 1. While its services and mounts stop, a [`Intent::Mounts`] asks the nodes of other machines to stay.
-//! 2. Before its node stops, a [`Intent::Node`] tells the other nodes not to count on that node for the majority.
-//!
-//! No step is skipped because an earlier one has failed: each saves something that the others do not.
+//! Other machines may shut down at the same time: see `majority`. No step is skipped because an earlier one has failed:
+//! each saves something that the others do not.
 
 use super::{majority, survivors};
 use crate::error::{ExitError, ExitResult};
@@ -39,14 +32,12 @@ use tokio::time::{sleep, timeout};
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(17 * 60);
 /// How long a container, a mount or the node may take to end: the default of systemd for a service.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(90);
-/// How long a question to systemd is repeated while it fails.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The services count as stopped after so many checks in a row have found none stopping. A single check could fall
-/// between the end of one stop and the start of the next.
+/// A single check could fall between the end of one stop and the start of the next.
 const QUIET_CHECKS: u32 = 3;
 
-/// Runs the steps of a shutdown. If a line of fstab names no certificate directory, `own_keys` finds one for its nodes.
+/// If a line of fstab names no certificate directory, `own_keys` finds one for its nodes.
 pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult {
     // The unit also stops when the package is removed, or on the order of a user. Then the mounts must stay.
     match ask(manager::is_shutting_down).await {
@@ -59,7 +50,7 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
         }
     }
 
-    // Open the notices, which ask the nodes of other machines to stay until our mounts have ended.
+    // Ask the nodes of other machines to stay until our mounts have ended.
     let intents = intents(own_keys);
     let deadline = Instant::now() + MAJORITY_TIMEOUT;
     join_all(intents.iter().map(|intent| intent.session(deadline))).await;
@@ -70,8 +61,8 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
         Err(_) => tracing::warn!("services are still stopping: the mounts end without them"),
     }
 
-    // End the programs that have outlived their services and still use a mount. `survivors::end` has a time limit, but
-    // needs a second one around it: examining a process can block if that process waits for a file system.
+    // `survivors::end` has a time limit, but needs a second one around it: examining a process can block if that
+    // process waits for a file system.
     let outer_limit = PROCESS_TIMEOUT + QUESTION_TIMEOUT;
     let ended = timeout(outer_limit, spawn_blocking(|| survivors::end(PROCESS_TIMEOUT))).await;
     if ended.is_err() {
@@ -81,7 +72,7 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
     // End the mounts by a signal, because umount(8) would not wait until a mount has sent its queued changes.
     end_all(&Daemon::all(&Service::AnyMount), "mount");
 
-    // Open the second notice before the first ones are closed. In a gap between them, the node would look ready, and
+    // Open the second intent before the first ones are closed. In a gap between them, the node would look ready, and
     // another machine could count on it and stop its own node.
     let node = StoppingNode::announce().await;
     join_all(intents.iter().map(Proxy::close)).await;
@@ -91,7 +82,6 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
     Ok(())
 }
 
-/// Asks systemd a question, and repeats it for a while if it fails.
 async fn ask<T>(question: fn() -> ExitResult<T>) -> ExitResult<T> {
     let deadline = Instant::now() + QUESTION_TIMEOUT;
     loop {
@@ -111,12 +101,10 @@ fn sync_mounts() {
     }
 }
 
-/// The proxies for the [`Intent::Mounts`], not yet opened: one for each mount of fstab, and one for the cluster of this
-/// machine's node. Only the last one names that node. A line of fstab may mount another cluster, in which the same
-/// number would mean another node.
+/// The proxies for the [`Intent::Mounts`], not yet opened. Only that for the cluster of this machine's node names the
+/// node. A line of fstab may mount another cluster, in which the same number would mean another node.
 fn intents(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Proxy> {
     let mut lines = fstab::lines();
-    // Only lines that are mounted now need a cluster. A bind mount merely shows a part of another mount.
     lines.retain(|line| !line.is_bind() && points::found(&line.target) == Found::Ours);
     let mut intents = Vec::new();
     for line in &lines {
@@ -131,7 +119,6 @@ fn intents(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Proxy> {
     intents
 }
 
-/// A proxy whose session, once it is opened, is the notice to this cluster. `node` is this machine's node in it.
 fn intent(cluster: ExitResult<Remote>, node: Option<NodeId>) -> Option<Proxy> {
     match cluster {
         Ok(remote) => Some(remote.proxy(&Intent::Mounts(node).purpose())),
@@ -142,8 +129,7 @@ fn intent(cluster: ExitResult<Remote>, node: Option<NodeId>) -> Option<Proxy> {
     }
 }
 
-/// Waits until systemd stops no other unit. This includes container engines, the logins of users, and services that do
-/// not declare that they use the tree.
+/// This includes container engines, the logins of users, and services that do not declare that they use the tree.
 async fn wait_for_services() -> ExitResult {
     let mut quiet_checks = 0;
     while quiet_checks < QUIET_CHECKS {
@@ -153,8 +139,7 @@ async fn wait_for_services() -> ExitResult {
     Ok(())
 }
 
-/// Ends each process in a thread of its own, so that one that cannot be ended does not affect the others. `kind` is
-/// `mount` or `node`, for the log.
+/// Each process gets a thread, so that one that cannot be ended does not affect the others.
 fn end_all(processes: &[Daemon], kind: &str) {
     std::thread::scope(|scope| {
         for process in processes {
@@ -171,15 +156,14 @@ fn end(process: &Daemon, kind: &str) {
     }
 }
 
-/// This machine's node, which is about to stop.
 struct StoppingNode {
     process: Daemon,
-    /// The cluster, and the open [`Intent::Node`]. `None`: the notice could not be opened.
+    /// The cluster, and the open [`Intent::Node`].
     announced: Option<(Remote, Proxy)>,
 }
 
 impl StoppingNode {
-    /// Tells the other machines not to count on the node. `None`: no node runs.
+    /// `None`: no node runs.
     async fn announce() -> Option<StoppingNode> {
         let process = node_process().await?;
         let announced = open_intent_of_node().await;
@@ -189,13 +173,9 @@ impl StoppingNode {
         Some(StoppingNode { process, announced: announced.ok() })
     }
 
-    /// Stops the node once no other machine needs it for a majority.
-    ///
-    /// This command stops the node itself, because the node's notice is closed afterwards. That needs the network,
+    /// This command stops the node itself, because the node's intent is closed afterwards. That needs the network,
     /// including any VPN to the other nodes, and systemd keeps those up only while this command runs.
     async fn stop(self) {
-        // If a majority remains without this node, the notice stays open until the node has ended, so that no other
-        // node counts on this one meanwhile. Otherwise `wait_until_spare` closes the notice while a majority exists.
         let open_intent = match self.announced {
             Some((remote, intent)) => majority::wait_until_spare(&remote, intent).await,
             None => None,
@@ -216,8 +196,6 @@ async fn open_intent_of_node() -> ExitResult<(Remote, Proxy)> {
     Ok((remote, intent))
 }
 
-/// The process of the node's service. If systemd does not answer, this looks for a node that was started as the service
-/// starts it: with the file [`SETTINGS`] as its `--config`.
 async fn node_process() -> Option<Daemon> {
     match ask(manager::node_process).await {
         Ok(pid) => Daemon::open(pid?, &Service::AnyNode),

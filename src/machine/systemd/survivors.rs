@@ -14,8 +14,6 @@ use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Sends SIGTERM to the remaining users of the mounts, and SIGKILL to those that are left after `limit`. The processes
-/// of services that still run are spared.
 pub fn end(limit: Duration) {
     let deadline = Instant::now() + limit;
     let all_users = users(&BTreeSet::new());
@@ -36,7 +34,6 @@ pub fn end(limit: Duration) {
     }
 }
 
-/// The processes that use a keelfs mount, except process 1 and those of the spared services.
 fn users(spared_services: &BTreeSet<String>) -> Vec<MountUser> {
     let MountTable(mut mounts) = MountTable::own();
     mounts.retain(|mount| mount.is_ours());
@@ -45,11 +42,8 @@ fn users(spared_services: &BTreeSet<String>) -> Vec<MountUser> {
     users
 }
 
-/// The names of the services that contain these processes, and that still run. If systemd does not answer, all services
-/// count as running.
-///
-/// Such a service is spared because the mounts may depend on it: it may be the VPN through which they reach the
-/// cluster, for example. systemd stops it later in the shutdown.
+/// A service that still runs is spared because the mounts may depend on it, as on a VPN. systemd stops it later in the
+/// shutdown. If systemd does not answer, all services count as running.
 fn running_services(users: &[MountUser]) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = users.iter().filter_map(MountUser::service).map(String::from).collect();
     match units::show(&Vec::from_iter(names.iter().cloned())) {

@@ -4,30 +4,23 @@
 //! on, the cluster would halt. So before keelfs stops a node on purpose, the machine waits for its *turn*: no other
 //! machine has the turn, and a majority is ready without this machine's node.
 //!
-//! No node keeps track of turns. A machine that wants the turn opens a [`Intent::Turn`], which is a session. So the log
-//! orders the notices, and the notice of a dead machine expires. One try has these steps:
+//! No node keeps track of turns. A machine that wants the turn opens an [`Intent::Turn`], which is a session. So the
+//! log orders the intents, and the intent of a dead machine expires. One try has these steps:
 //!
-//! 1. Open the notice.
-//! 2. Read all notices. Give up if an older notice asks for the turn, or if the machine of a voter shuts down.
+//! 1. Open the intent.
+//! 2. Read all intents. Give up if an older intent asks for the turn, or if the machine of a voter shuts down.
 //! 3. Ask the nodes. Give up unless a majority is ready without this node. Before a reboot or a remount, also give up
 //!    unless the other machines have their mounts and [`services`].
-//! 4. Stop the node, and close the notice only after that.
+//! 4. Stop the node, and close the intent only after that.
 //!
-//! If two machines try together, the one with the younger notice finds the older notice in step 2. If the other machine
-//! has closed its notice by then, step 3 shows whether that machine's node is down.
+//! If two machines try together, the one with the younger intent finds the older intent in step 2. If the other machine
+//! has closed its intent by then, step 3 shows whether that machine's node is down.
 //!
-//! A machine that gives up closes its notice, and tries again later. For example, machine 1 gives up because node 2 is
-//! not ready. A restart of node 2 may be the remedy, and an open notice of machine 1 would block that restart. So a
-//! machine that waits has only a [`Intent::Waiting`], for `keelfs status`.
+//! A machine that gives up closes its intent, and tries again later. For example, machine 1 gives up because node 2 is
+//! not ready. A restart of node 2 may be the remedy, and an open intent of machine 1 would block that restart. So a
+//! machine that waits has only an [`Intent::Waiting`], for `keelfs status`.
 //!
 //! `tests/models/turns.rs` shows that each of these rules is needed.
-//!
-//! | file | contents |
-//! |---|---|
-//! | `rule` | steps 2 and 3, and who needs no turn |
-//! | `services` | the part of step 3 about mounts and services |
-//! | `restart` | the restart of the node in an upgrade of the package |
-//! | `reboot` | `keelfs reboot` |
 
 pub mod reboot;
 pub mod restart;
@@ -64,8 +57,10 @@ pub enum Awaited {
 /// Why this machine may stop its node now.
 pub enum Permission {
     /// The machine has the turn, while the session of `intent` is open.
-    Turn { node: NodeId, intent: Proxy },
-    /// The machine needs no turn.
+    Turn {
+        node: NodeId,
+        intent: Proxy,
+    },
     Exempt(Exemption),
 }
 
@@ -80,8 +75,7 @@ impl Permission {
 }
 
 /// Waits until this machine may stop its node. Tries at least once, and after `limit` returns the obstacle of the last
-/// try. The wait also ends when the output has lost its reader. `show_step` gets a line whenever the machine begins to
-/// wait for something else.
+/// try.
 pub async fn wait(awaited: Awaited, limit: Duration, show_step: &dyn Fn(&str)) -> Result<Permission, Obstacle> {
     let waiting = waiting_intent();
     let outcome = try_repeatedly(awaited, limit, waiting.as_ref(), show_step).await;
@@ -97,7 +91,7 @@ pub async fn wait(awaited: Awaited, limit: Duration, show_step: &dyn Fn(&str)) -
     Ok(permission)
 }
 
-/// The proxy for this machine's [`Intent::Waiting`], not yet opened. `None`: the machine has no node.
+/// The session is not opened yet. `None`: the machine has no node.
 fn waiting_intent() -> Option<Proxy> {
     let node = DataDirectory::read_identity(&mounts::data_of_node()).ok()?.node;
     Some(cluster().ok()?.proxy(&Intent::Waiting(node).purpose()))
@@ -167,11 +161,11 @@ async fn try_once(awaited: Awaited) -> Result<Permission, Obstacle> {
     }
 }
 
-/// Steps 2 and 3 of a try. `own_intent` is the session of this machine's notice, once that is open.
+/// Steps 2 and 3 of a try.
 async fn check(node: NodeId, awaited: Awaited, own_intent: Option<SessionId>) -> Result<(), Obstacle> {
     let remote = cluster()?;
-    // Read the notices before asking the nodes. In the other order, a node could answer that it is ready, stop, and
-    // have its notice closed before the notices are read.
+    // Read the intents before asking the nodes. In the other order, a node could answer that it is ready, stop, and
+    // have its intent closed before the intents are read.
     let intents = open_intents(&remote).await?;
     let roster = remote.roster().await?;
     rule::check_intents(&intents, &roster, own_intent)?;
@@ -183,7 +177,7 @@ async fn check(node: NodeId, awaited: Awaited, own_intent: Option<SessionId>) ->
     }
 }
 
-/// The open notices, the oldest first.
+/// The oldest comes first.
 pub async fn open_intents(remote: &Remote) -> ExitResult<Vec<(SessionId, Intent)>> {
     let tree = remote.tree().await?;
     let sessions = all_sessions(&tree).await.map_err(|why| ExitError::call("list", "the sessions", &why))?;
@@ -195,7 +189,7 @@ fn cluster() -> ExitResult<Remote> {
     mounts::cluster_of_node(MAJORITY_TIMEOUT_LONG)
 }
 
-/// The id of this machine's node, if the node may be running. Fails if the service runs, but its id cannot be read.
+/// The id of this machine's node, if the node may be running.
 fn running_node() -> Result<Option<NodeId>, Obstacle> {
     let data = mounts::data_of_node();
     let has_node = DataDirectory::exists(&data);

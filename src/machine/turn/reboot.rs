@@ -1,12 +1,8 @@
 //! `keelfs reboot`: reboots this machine in its turn.
 //!
-//! Machines take *turns* to stop their nodes, so that a majority keeps running. A machine holds the turn, or announces
-//! its shutdown, by a *notice*: a session in the cluster that the other machines can see.
-//!
 //! `systemctl reboot` only orders the reboot. logind may then delay the shutdown, for example by 30 s while
 //! unattended-upgrades finishes. Meanwhile the node looks ready, although nothing can keep it from stopping. So this
-//! process keeps the turn until `systemd::shutdown`, which runs when the shutdown begins, has opened its own notice.
-//! From then on, that notice keeps the other machines waiting until the node is down.
+//! process keeps the turn until `systemd::shutdown` has opened its own intent.
 
 use super::{Awaited, cluster, open_intents};
 use crate::error::{Context, Exit, ExitError, ExitResult};
@@ -26,8 +22,8 @@ use tokio::time::{sleep, timeout};
 const DELAY_MAX: Duration = Duration::from_secs(30 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits up to `limit` for the turn, and orders the reboot. `show_ordered` is called once the order is accepted,
-/// because the user's terminal may be gone before this function returns.
+/// `show_ordered` is called once the order is accepted, because the user's terminal may be gone before this function
+/// returns.
 pub async fn run(limit: Duration, show_step: &dyn Fn(&str), show_ordered: impl FnOnce()) -> ExitResult {
     if !manager::has_systemd() {
         return Err(ExitError::failed(
@@ -47,7 +43,8 @@ pub async fn run(limit: Duration, show_step: &dyn Fn(&str), show_ordered: impl F
     show_step("ordering the reboot");
     // The order cannot be taken back, so from here on neither Ctrl-C nor a logout may end the turn.
     let _interruption = Interruption::listen()?;
-    // `output` itself fails if systemctl hangs. The order may have been accepted then, so the notices are left to expire.
+    // `output` itself fails if systemctl hangs. The order may have been accepted then, so the intents are left to
+    // expire.
     let (_, refusal) = programs::output(Command::new("systemctl").arg("reboot"), ANSWER_TIMEOUT)?;
     // A shutdown that begins at once may kill systemctl, which then looks like a refusal.
     if let Some(refusal) = refusal
@@ -64,7 +61,7 @@ pub async fn run(limit: Duration, show_step: &dyn Fn(&str), show_ordered: impl F
     timeout(DELAY_MAX, wait_for_shutdown())
         .await
         .map_err(|_| ExitError::failed("the shutdown has not begun: see `systemd-inhibit --list`"))?;
-    // Close the notices of this process only once the shutdown has its own. Otherwise leave them to expire.
+    // Close the intents of this process only once the shutdown has its own.
     if let Some(announcement) = announcement
         && timeout(MAJORITY_TIMEOUT_LONG, announcement.wait_until_repeated()).await.is_ok()
     {
@@ -84,8 +81,8 @@ async fn wait_for_shutdown() {
     }
 }
 
-/// An early notice that this machine shuts down, which this process opens before it orders the reboot. The turn holds
-/// back only machines that ask for a turn. This notice also holds back `keelfs status --wait`, in all releases.
+/// An early intent to shut down. The turn holds back only machines that ask for a turn. This intent also holds back
+/// `keelfs status --wait`, in all releases.
 struct Announcement {
     node: NodeId,
     intent: Proxy,

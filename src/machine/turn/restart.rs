@@ -1,9 +1,8 @@
 //! Restarts the node after an upgrade, for the package's script `postinst`.
 //!
-//! Several machines may be upgraded at once. So that the cluster keeps its majority, they take *turns*: a machine waits
-//! for its turn, restarts its node, and keeps the turn until the node is ready again. So the nodes restart one by one,
-//! even in a cluster of five, which could spare two. If the node does not come back, the turn ends anyway, and the
-//! other machines treat the node like any dead one.
+//! The machine keeps the turn until the node is ready again. So the nodes restart one by one, even in a cluster of
+//! five, which could spare two. If the node does not come back, the turn ends anyway, and the other machines treat the
+//! node like any dead one.
 //!
 //! This code runs in the newly installed program, and needs no new feature of the nodes. So the turns also work while
 //! all nodes run an earlier release.
@@ -24,7 +23,6 @@ use tokio::time::sleep;
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits up to `limit` for the turn, and restarts the node if it runs.
 pub async fn run(limit: Duration, show_step: &dyn Fn(&str)) -> ExitResult {
     if let Err(why) = check_releases().await {
         let later = "See docs/upgrades.md";
@@ -73,7 +71,6 @@ async fn restart(permission: &Permission) -> ExitResult {
     }
 }
 
-/// Waits until the majority can rely on this voter again.
 async fn wait_until_ready(node: NodeId) -> ExitResult {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {

@@ -1,10 +1,5 @@
 //! Decides whether a machine may stop its node. These functions only compute: the [parent module](super) asks the
-//! cluster, and explains the order of the steps.
-//!
-//! Machines take *turns* to stop their nodes, so that a majority keeps running. A machine asks for the turn, or
-//! announces its shutdown, with a *notice*: a session in the cluster, which the other machines can see.
-//!
-//! A *roster* is the list of the members, as one node knows it. Only the leader's roster says which members respond.
+//! cluster.
 
 use crate::error::ExitError;
 use keelfs_fs::SessionId;
@@ -20,7 +15,6 @@ use std::path::PathBuf;
 pub enum Exemption {
     /// The machine is a client, or its node is down already.
     NoNode,
-    /// The node has no vote, so no majority needs it.
     NoVote,
     /// With one or two voters, the majority needs this node however long the machine waits.
     AlwaysNeeded(NodeId),
@@ -31,23 +25,23 @@ pub enum Exemption {
 pub enum Obstacle {
     /// The machine of the named node has the turn, or has asked first.
     Taken(String),
-    /// The machine of the named voter shuts down, with or without having asked.
     ShuttingDown(String),
-    /// No majority is ready without this machine's node. `faults` is from [`Readiness::faults`].
-    Needed { node: NodeId, faults: String },
-    /// Another machine lacks its mount or a service, as this text says.
+    /// `faults` is from [`Readiness::faults`].
+    Needed {
+        node: NodeId,
+        faults: String,
+    },
+    /// Another machine lacks its mount or a service.
     NotWorking(String),
     /// Nobody reads the output of the command any more, so its user has probably cancelled it.
     Cancelled,
     /// This machine's node lacks a file that its next start needs. The file can be repaired only while the node runs.
     MayNotStart(NodeId),
-    /// This machine's node runs, but its data directory, at this path, has no usable `identity.toml`.
+    /// This machine's node runs, but its data directory has no usable `identity.toml`.
     NoIdentity(PathBuf),
-    /// The machine cannot tell whether it may go on, for this reason.
     Unknown(String),
 }
 
-/// The exemption of this node, if it has one.
 pub fn exemption(roster: &Roster, node: NodeId) -> Option<Exemption> {
     let is_learner = roster.nodes.get(&node).is_some_and(|entry| !entry.voter);
     if is_learner {
@@ -58,10 +52,10 @@ pub fn exemption(roster: &Roster, node: NodeId) -> Option<Exemption> {
     (1..=2).contains(&voters).then_some(Exemption::AlwaysNeeded(node))
 }
 
-/// Fails if another machine comes first. `intents` has the oldest notice first. `own` is the session of this machine's
-/// notice; without one, the machine comes after all others.
+/// Fails if another machine comes first. `intents` has the oldest first. Without an `own` intent, this machine comes
+/// after all others.
 pub fn check_intents(intents: &[(SessionId, Intent)], roster: &Roster, own: Option<SessionId>) -> Result<(), Obstacle> {
-    // A shutdown does not wait for anybody, so even a younger notice of a shutdown comes first.
+    // A shutdown does not wait for anybody, so even a younger intent to shut down comes first.
     let is_voter = |node: &NodeId| roster.nodes.get(node).is_some_and(|entry| entry.voter);
     if let Some(node) = intents.iter().filter_map(|(_, intent)| intent.node()).find(is_voter) {
         return Err(Obstacle::ShuttingDown(name(roster, node)));
@@ -76,13 +70,12 @@ pub fn check_intents(intents: &[(SessionId, Intent)], roster: &Roster, own: Opti
         }
     }
     match own {
-        // Other machines can no longer find this machine's notice.
+        // Other machines can no longer find this machine's intent.
         Some(_) => Err(Obstacle::Unknown("its session has expired".into())),
         None => Ok(()),
     }
 }
 
-/// Fails unless a majority is known to be ready without this node.
 pub fn check_majority(reports: &[NodeReport], roster: &Roster, node: NodeId) -> Result<(), Obstacle> {
     if roster.failure_tolerance().is_none() {
         return Err(Obstacle::Unknown("no leader responds".into()));
@@ -106,7 +99,7 @@ pub fn check_majority(reports: &[NodeReport], roster: &Roster, node: NodeId) -> 
     Ok(())
 }
 
-/// Fails if this node lacks files that its next start needs. The running node may have the only copy of their data.
+/// If this node lacks files, the running node may have the only copy of their data.
 pub fn check_can_start(reports: &[NodeReport], node: NodeId) -> Result<(), Obstacle> {
     let lacks_files = reports.iter().any(|report| report.id == node && report.data_missing.is_some());
     if lacks_files { Err(Obstacle::MayNotStart(node)) } else { Ok(()) }
@@ -122,7 +115,6 @@ pub fn name(roster: &Roster, node: NodeId) -> String {
 }
 
 impl Obstacle {
-    /// What to tell the user: `to_override`, unless a stop of the node could lose data.
     pub fn advice<'a>(&self, to_override: &'a str) -> &'a str {
         match self {
             Obstacle::MayNotStart(_) => "Do not stop the node, which could lose data, and see `keelfs status`",

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;
 
-/// The most units that a node names, so that its response is small.
+/// Keeps the node's response small.
 const UNITS_MAX: usize = 64;
 
 /// Why the machine of a node does not work. As text, a fault can follow the machine's name.
@@ -31,7 +31,6 @@ pub enum Fault {
     /// The node does not respond, as while its machine reboots.
     Silent,
     Mount,
-    /// This unit is one of the machine's [`units_down`].
     Unit(String),
     /// The node responds, but has not answered all questions.
     Unknown,
@@ -60,7 +59,6 @@ pub(crate) fn units_down() -> ExitResult<Vec<String>> {
     Ok(down)
 }
 
-/// The faults of each node's machine.
 pub(super) async fn faults(remote: &Remote, reports: &[NodeReport]) -> BTreeMap<NodeId, Vec<Fault>> {
     let asked = reports.iter().map(async |report| (report.id, faults_of(remote, report).await));
     join_all(asked).await.into_iter().collect()
@@ -82,7 +80,6 @@ async fn faults_of(remote: &Remote, report: &NodeReport) -> Vec<Fault> {
     }
 }
 
-/// Fails if another machine has a fault that the machine of `node` has not.
 pub(super) fn check(faults: &BTreeMap<NodeId, Vec<Fault>>, roster: &Roster, node: NodeId) -> Result<(), Obstacle> {
     let own = faults.get(&node).map_or(&[][..], Vec::as_slice);
     // Without its mount, this machine has nothing to take away.

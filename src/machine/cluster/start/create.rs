@@ -1,7 +1,4 @@
 //! Creates a cluster on this machine: its directory, its settings, and the data directories of its nodes.
-//!
-//! `keelfs cluster start` runs all nodes of a cluster on one machine, and keeps their files in one directory. If that
-//! directory has no cluster yet, the subcommand calls [`check_directory`], makes the directory, and calls [`create`].
 
 use super::mount_points::prepare_mount;
 use crate::cluster::directory::{ClusterConfig, ClusterDir, NodeConfig};
@@ -17,7 +14,6 @@ use std::fs;
 use std::path::Path;
 use uuid::Uuid;
 
-/// The directory for a new cluster must be missing or empty.
 pub fn check_directory(dir: &Path) -> ExitResult {
     let is_empty = fs::read_dir(dir).map(|entries| entries.flatten().all(|entry| entry.file_name() == "lost+found"));
     match is_empty {
@@ -31,9 +27,8 @@ pub fn check_directory(dir: &Path) -> ExitResult {
     }
 }
 
-/// Create a new cluster in `dir`, which must exist: the settings file cluster.toml, and a data directory for each node.
+/// `dir` must exist.
 pub fn create(dir: &Path, nodes: Vec<NodeConfig>, tls: bool) -> ExitResult<ClusterDir> {
-    // First check the ports and the mount points. If a port is taken, the error names the flag that chooses another.
     for node in &nodes {
         ports::check_free(node.address, "--base-port")?;
         if let Some(address) = node.cs733 {
@@ -50,7 +45,7 @@ pub fn create(dir: &Path, nodes: Vec<NodeConfig>, tls: bool) -> ExitResult<Clust
     let dir = dir.canonicalize().context(|| format!("cannot open {}", dir.display()))?;
     let cluster = ClusterDir { dir, config: ClusterConfig::new(Uuid::new_v4(), nodes, tls) };
     if let Err(error) = create_files(&cluster) {
-        // Remove what was created. No data is lost, because no node has used these directories yet.
+        // No data is lost, because no node has used these directories yet.
         for node in &cluster.config.nodes {
             let _ = fs::remove_dir_all(cluster.data(node.id));
         }
@@ -60,7 +55,7 @@ pub fn create(dir: &Path, nodes: Vec<NodeConfig>, tls: bool) -> ExitResult<Clust
     Ok(cluster)
 }
 
-/// Create the data directories, the certificates, and last cluster.toml.
+/// cluster.toml is written last.
 fn create_files(cluster: &ClusterDir) -> ExitResult {
     let nodes = &cluster.config.nodes;
     let members: BTreeMap<NodeId, NodeAddress> = nodes.iter().map(|node| (node.id, node.address.into())).collect();
@@ -70,7 +65,6 @@ fn create_files(cluster: &ClusterDir) -> ExitResult {
             cluster: cluster.config.cluster,
             node: node.id,
             members: members.clone(),
-            // The node is a founding member, and does not join an existing cluster.
             joins: false,
         })?;
     }
@@ -85,7 +79,6 @@ pub async fn take_root_directory(remote: &Remote) -> ExitResult {
 }
 
 async fn chown_root(client: &Client) -> ExitResult {
-    // A root directory that has been given to a user already keeps its owner.
     if client.metadata("/").await?.uid() != 0 {
         return Ok(());
     }

@@ -1,7 +1,4 @@
 //! Starts the processes of a cluster on this machine: first the nodes, and the mounts once the nodes know a leader.
-//!
-//! A start skips what runs already, so it can be repeated after a failure. A node counts as running if [`server`] finds
-//! its process.
 
 use super::mount_points::{check_mount_point, prepare_mount};
 use super::readiness::{StartedProcess, serves_mount, unready_mounts, unready_nodes, wait_for};
@@ -19,15 +16,12 @@ use std::time::{Duration, Instant};
 /// What fusermount3 says on a file system that is not on its list, such as `/mnt/c` of WSL2.
 const FORBIDDEN_FILE_SYSTEM: &str = "mounting over filesystem type";
 
-/// Start those of `nodes` that are not running, wait until each knows a leader, and start their mounts.
-///
 /// After an error the nodes keep running: they are usable without a mount, and a second start continues from there.
 pub fn bring_up(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) -> ExitResult {
     cluster.make_private()?;
     start_missing(cluster, nodes, timeout).map_err(|error| with_running_nodes(cluster, error))
 }
 
-/// Extends an error of `keelfs cluster start`: says how many nodes keep running, and which command stops them.
 pub fn with_running_nodes(cluster: &ClusterDir, error: ExitError) -> ExitError {
     let running = match cluster.nodes().filter(|node| server(cluster, node).is_some()).count() {
         0 => return error,
@@ -40,8 +34,7 @@ pub fn with_running_nodes(cluster: &ClusterDir, error: ExitError) -> ExitError {
 
 fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) -> ExitResult {
     let stopped: Vec<_> = nodes.iter().filter(|node| server(cluster, node).is_none()).collect();
-    // Another process may have taken a port while its node was stopped. Besides its main port, a node may have one for
-    // the gateway of the cs733 protocol, and one for metrics. The texts are advice for the error message.
+    // Another process may have taken a port while its node was stopped.
     for node in &stopped {
         ports::check_free(node.address, "another --base-port in a new cluster")?;
         if let Some(address) = node.cs733 {
@@ -69,8 +62,7 @@ fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration)
         .map_err(|error| with_mount_advice(cluster, error))
 }
 
-/// Adds to the error of a mount a command that avoids the error. The cluster keeps the paths and options of its mounts,
-/// so a plain second start would fail in the same way.
+/// The cluster keeps the paths and options of its mounts, so a plain second start would fail in the same way.
 fn with_mount_advice(cluster: &ClusterDir, error: ExitError) -> ExitError {
     // After a timeout, nothing shows that the paths or options are at fault.
     if error.exit == Exit::Unavailable {
@@ -91,7 +83,6 @@ fn with_mount_advice(cluster: &ClusterDir, error: ExitError) -> ExitError {
 
 fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> ExitResult<StartedProcess> {
     let data = cluster.data(node.id);
-    // With `--own-session`, the node detaches from the terminal.
     let mut argv: Vec<&OsStr> = ["serve", "--own-session", "--data"].map(OsStr::new).into();
     argv.push(data.as_os_str());
     let cs733 = node.cs733.map(|address| address.to_string());
@@ -117,7 +108,6 @@ fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> ExitResult<StartedProc
 fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> ExitResult<StartedProcess> {
     check_mount_point(cluster, path)?;
     prepare_mount(path)?;
-    // The mount tries its own node first, and then the others.
     let others = cluster.config.nodes.iter().filter(|other| other.id != node.id);
     let log = cluster.mount_log(node.id);
     // Several mounts of a trial cluster stand for several machines.

@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Changes the mount points in cluster.toml to `wanted`. A node that is not in `wanted` gets no mount. This only saves
-/// the setting: [`bring_up`] mounts. Fails if a mount point that is to be given up is still mounted.
+/// Changes the mount points in cluster.toml to `wanted`. This only saves the setting: [`bring_up`] mounts.
 ///
 /// [`bring_up`]: super::bring_up
 pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> ExitResult {
@@ -21,8 +20,7 @@ pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> 
         if wanted.get(&node.id) == Some(path) {
             continue;
         }
-        // Only a mount of this cluster must be stopped first. `Found::Ours` says only that the file system is keelfs,
-        // so `is_foreign_mount` must rule out a keelfs mount that another cluster or a user has made.
+        // Only a mount of this cluster must be stopped first.
         if points::found(path) == Found::Ours && !is_foreign_mount(cluster, path) {
             return Err(ExitError::failed(format!(
                 "{} is mounted: run `{}` first",
@@ -43,8 +41,7 @@ pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> 
     }
 
     for node in &mut cluster.config.nodes {
-        // After a mount has failed, its mount point stays inaccessible, so that programs do not write to the local disk
-        // (see `mount::guard`). Make the old mount point an ordinary directory again.
+        // After a failed mount, the old mount point is still closed.
         if let Some(path) = &node.mount {
             points::reopen(path);
         }
@@ -53,7 +50,6 @@ pub fn remount(cluster: &mut ClusterDir, wanted: &BTreeMap<NodeId, PathBuf>) -> 
     cluster.save()
 }
 
-/// Fails if another cluster or a user has a keelfs mount at this path.
 pub fn check_mount_point(cluster: &ClusterDir, path: &Path) -> ExitResult {
     if is_foreign_mount(cluster, path) {
         Err(ExitError::failed(format!(
@@ -67,8 +63,6 @@ pub fn check_mount_point(cluster: &ClusterDir, path: &Path) -> ExitResult {
     }
 }
 
-/// Creates the mount point if it is missing, checks that it can be used, and removes a dead keelfs mount from it. Warns
-/// of the files that the new mount will hide.
 pub(super) fn prepare_mount(path: &Path) -> ExitResult {
     if points::found(path) == Found::Nothing {
         fs::create_dir_all(path).context(|| format!("cannot create the mount point {}", path.display()))?;

@@ -15,12 +15,9 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::{Duration, Instant};
 
-/// How often to check whether the cluster is ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// Number of log lines in an error message.
 const LOG_LINES: usize = 8;
 
-/// A process that was just started and is being watched.
 pub(super) struct StartedProcess {
     pub(super) name: String,
     pub(super) child: Child,
@@ -29,8 +26,7 @@ pub(super) struct StartedProcess {
     pub(super) log_from: u64,
 }
 
-/// Wait until `unready` returns nothing. It gets a fresh status report of each node, and describes what is still
-/// missing. Fails if a started process ends, or at the deadline.
+/// Waits until `unready`, which describes what is still missing, returns nothing.
 pub(super) fn wait_for(
     cluster: &ClusterDir,
     starting: &mut [StartedProcess],
@@ -47,7 +43,6 @@ pub(super) fn wait_for(
             return Ok(());
         }
         if Instant::now() >= deadline {
-            // Erase the line of progress from the terminal.
             drop(progress);
             return Err(timed_out(starting, &waiting_for));
         }
@@ -56,8 +51,7 @@ pub(super) fn wait_for(
     }
 }
 
-/// The nodes that are not ready, with the reason. A node must respond. It must also know a leader, but only if a
-/// majority of the nodes is running, because otherwise there can be none.
+/// A node must know a leader only if a majority of the nodes is running, because otherwise there can be none.
 pub(super) fn unready_nodes(nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
     let has_leader = leader(reports).is_some();
     let mut unready = Vec::new();
@@ -78,7 +72,7 @@ pub(super) fn unready_nodes(nodes: &[&NodeConfig], reports: &[NodeReport]) -> Ve
     unready
 }
 
-/// The mounts that do not respond. If no majority of the nodes is running, no mount can respond, so none is waited for.
+/// If no majority of the nodes is running, no mount can respond, so none is waited for.
 pub(super) fn unready_mounts(cluster: &ClusterDir, nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
     let mounts = nodes.iter().filter_map(|node| node.mount.as_deref());
     let responds = |path: &Path| serves_mount(cluster, path) && probe::health(path) == Health::Responds;
@@ -86,7 +80,6 @@ pub(super) fn unready_mounts(cluster: &ClusterDir, nodes: &[&NodeConfig], report
     unready.map(|path| format!("{} does not respond", path.display())).collect()
 }
 
-/// Whether more than half of the nodes have a process.
 fn have_majority(reports: &[NodeReport]) -> bool {
     reports.iter().filter(|report| report.pid.is_some()).count() > reports.len() / 2
 }
@@ -115,8 +108,6 @@ fn timed_out(starting: &[StartedProcess], waiting_for: &[String]) -> ExitError {
     ExitError::new(Exit::Unavailable, format!("the cluster was not ready in time (--timeout): {reasons}{quoted}"))
 }
 
-/// Whether this cluster has a running mount process for this path, and the kernel lists a keelfs mount there
-/// (`Found::Ours`).
 pub(super) fn serves_mount(cluster: &ClusterDir, path: &Path) -> bool {
     mount_server(cluster, path).is_some() && points::found(path) == Found::Ours
 }

@@ -1,11 +1,7 @@
-//! Reads cgroup v2, and decides which cgroups are *workloads*: containers and listed services.
+//! Reads cgroup v2, and decides which cgroups are workloads.
 //!
-//! When a process has lost a lock or its mount, keelfs [ends the whole container or service](super), so that it can
-//! start afresh. Its cgroup shows which processes belong to it.
-//!
-//! A *container* is the innermost cgroup whose name has an id of 64 hexadecimal digits, as all OCI engines name them.
-//! A *listed service* is the cgroup of a service that the administrator has named in `/etc/keelfs/containers`, without
-//! the containers inside it.
+//! A container is the innermost cgroup whose name has an id of 64 hexadecimal digits, as all OCI engines name them. A
+//! listed service is the cgroup of that service, without the containers inside it.
 
 use super::held_files::device_of;
 use crate::host::containers;
@@ -21,12 +17,11 @@ pub(super) enum WorkloadKind {
     Service { unit: String },
 }
 
-/// Whether workloads can be found on this machine.
 pub fn has_cgroups() -> bool {
     Hierarchy::find().is_some()
 }
 
-/// How many cgroups exist. The number changes when a container or a service starts or ends.
+/// The number changes when a container or a service starts or ends.
 pub fn cgroup_count() -> Option<u32> {
     let statistics = fs::read_to_string(Hierarchy::find()?.directory.join("cgroup.stat")).ok()?;
     proc::field(&statistics, "nr_descendants")?.parse().ok()
@@ -34,7 +29,6 @@ pub fn cgroup_count() -> Option<u32> {
 
 /// A mount of cgroup v2.
 pub(super) struct Hierarchy {
-    /// The mount point, such as `/sys/fs/cgroup`.
     pub(super) directory: PathBuf,
     /// The cgroup that the mount point shows, as a path in our cgroup namespace.
     pub(super) root: PathBuf,
@@ -54,20 +48,20 @@ impl Hierarchy {
     }
 }
 
-/// The cgroup and the kind of the workload to which the cgroup at `path` belongs. `listed` has the listed units.
+/// The workload to which the cgroup at `path` belongs.
 pub(super) fn classify<'p>(path: &'p Path, listed: &[String]) -> Option<(&'p Path, WorkloadKind)> {
     // Such a cgroup is outside our cgroup namespace.
     if path.starts_with("/..") {
         return None;
     }
-    // The cgroup and its ancestors, each with its name, the innermost first.
+    // The innermost cgroup comes first.
     let named: Vec<_> = path.ancestors().filter_map(|cgroup| Some((cgroup, cgroup.file_name()?.to_str()?))).collect();
     if let Some((cgroup, id)) = named.iter().find_map(|(cgroup, name)| Some((*cgroup, container_id(name)?))) {
         return Some((cgroup, WorkloadKind::Container { id: id.into() }));
     }
 
-    // systemd groups its units in slices, so the service is the outermost cgroup that is not a slice. Units further
-    // down belong to another instance of systemd: that of a user, or of a nested machine.
+    // The service is the outermost cgroup that is not a slice. Units further down belong to another instance of
+    // systemd: that of a user, or of a nested machine.
     let (cgroup, name) = named.iter().rfind(|(_, name)| !name.ends_with(".slice"))?;
     // systemd puts `_` before a name that could be that of one of the kernel's files in a cgroup, such as
     // `cpu.service`.
@@ -75,11 +69,9 @@ pub(super) fn classify<'p>(path: &'p Path, listed: &[String]) -> Option<(&'p Pat
     is_listed_service(unit, listed).then(|| (*cgroup, WorkloadKind::Service { unit: unit.into() }))
 }
 
-/// Whether the unit is a listed service that keelfs may kill. The list may name an instance such as `web@1.service` by
-/// its template, `web@.service`.
+/// The list may name an instance such as `web@1.service` by its template, `web@.service`.
 fn is_listed_service(unit: &str, listed: &[String]) -> bool {
     let Some(name) = unit.strip_suffix(".service") else { return false };
-    // Container engines, services that hold logins, and the services of keelfs are never killed, even if listed.
     if containers::must_keep_running(unit) {
         return false;
     }
@@ -87,7 +79,7 @@ fn is_listed_service(unit: &str, listed: &[String]) -> bool {
     listed.iter().any(|entry| entry == unit || Some(entry) == template.as_ref())
 }
 
-/// The processes in a cgroup and below it. `enters` decides by the name of a lower cgroup whether it is searched.
+/// `enters` decides by the name of a lower cgroup whether it is searched.
 pub(super) fn processes_below(cgroup: &Path, enters: &dyn Fn(&str) -> bool) -> Vec<u32> {
     let mut processes = Vec::new();
     let mut pending = vec![cgroup.to_owned()];

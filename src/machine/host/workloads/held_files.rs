@@ -1,10 +1,7 @@
-//! Finds the file systems that a process holds through its mounts, open files and mappings. A file system is identified
-//! by its device number. For example, a container that still holds the device of a dead mount needs a restart.
+//! Finds the file systems that a process holds through its mounts, open files and mappings.
 //!
-//! A *volume* is a directory of the tree that was mounted for a container to use. In the container's table of mounts,
-//! it has the device of the keelfs mount, and its *root* is that directory.
-//!
-//! Nothing here sends a request to a mount, because a mount may wait for its cluster without a limit.
+//! In a container's table of mounts, a volume has the device of the keelfs mount, and its root is the volume's
+//! directory in the tree.
 
 use super::processes::{directory_of, table_of};
 use crate::host::mount_table::{Device, MountTable};
@@ -14,22 +11,18 @@ use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Something by which a process holds a file system: a mount, an open file, a mapping, or a directory that it is in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceUse {
     pub device: Device,
     /// A path through `/proc` by which keelfs can reach the held file or mount.
     pub link: PathBuf,
-    /// The path of a mount, as the process that holds it sees it. `None`: a file or a directory is held.
+    /// As the process sees it. `None`: a file or a directory is held.
     pub mount_point: Option<PathBuf>,
 }
 
 impl DeviceUse {
-    /// Whether this mount is only a copy of one of the machine's mounts, `originals`. Such a copy is not a volume.
-    ///
-    /// A copy has the device of the original, and its path ends in the original's path. For example, `/srv/shared` has
-    /// the same path in a copy of the machine's mount namespace, and may be `/host/srv/shared` in a container that sees
-    /// all files of the machine.
+    /// Whether this mount is only a copy of one of the machine's mounts, and so not a volume. The path of a copy may
+    /// have a prefix, as `/host/srv/shared` has in a container that sees all files of the machine.
     pub fn mirrors(&self, originals: &[DeviceUse]) -> bool {
         let Some(point) = &self.mount_point else { return false };
         let originals = originals.iter().filter(|original| original.device == self.device);
@@ -48,20 +41,20 @@ pub fn mounts_of(pid: u32) -> Vec<DeviceUse> {
     MountTable::of(process).0.into_iter().filter(MountInfo::is_ours).filter_map(as_use).collect()
 }
 
-/// The root inodes of a process's volumes on this device. The caller can check whether these inodes still exist: a
-/// volume stays with its inode, even if a restore gives the volume's path to another inode.
+/// The root inodes of a process's volumes on this device. A volume stays with its inode, even if a restore gives the
+/// volume's path to another inode.
 pub fn volume_inodes(pid: u32, device: Device) -> Vec<Ino> {
-    // Volumes in `.snapshots` are left out, because there the kernel has other inode numbers than the cluster.
+    // In `.snapshots`, the kernel has other inode numbers than the cluster.
     let is_in_snapshots = |mount: &MountInfo| mount.root.iter().any(|name| name.as_encoded_bytes() == SNAPSHOTS_NAME);
-    // The entries of the table are needed besides `mounts_of` below, because a `DeviceUse` lacks the mount's root.
+    // A `DeviceUse` lacks the mount's root.
     let MountTable(mut wanted_entries) = table_of(pid);
     wanted_entries.retain(|entry| entry.device == device && !is_in_snapshots(entry));
     let is_wanted =
         |volume: &DeviceUse| wanted_entries.iter().any(|entry| volume.mount_point.as_ref() == Some(&entry.path));
 
-    // The `statx` below must send no request to a keelfs mount. For a volume at `/data`, the kernel resolves the path
-    // in the container's own file system, and has the inode number of the volume's root in memory. But for a second
-    // volume at `/data/logs`, it would look up `logs` in the keelfs mount at `/data`. So nested volumes are left out.
+    // The `statx` below must send no request to a keelfs mount. The kernel has the inode number of a volume's root in
+    // memory. But for a second volume at `/data/logs`, it would look up `logs` in the volume at `/data`. So nested
+    // volumes are left out.
     let mounts = mounts_of(pid);
     let is_nested =
         |volume: &DeviceUse| mounts.iter().any(|outer| outer != volume && volume.link.starts_with(&outer.link));
@@ -94,7 +87,6 @@ pub fn files_of(pid: u32) -> Vec<DeviceUse> {
 fn mapping(pid: u32, line: &str) -> Option<(Device, PathBuf)> {
     let mut fields = line.split(' ');
     let (start, end) = fields.next()?.split_once('-')?;
-    // The permissions and the offset come before the device.
     let (major, minor) = fields.nth(2)?.split_once(':')?;
     let device = (u32::from_str_radix(major, 16).ok()?, u32::from_str_radix(minor, 16).ok()?);
 
@@ -110,8 +102,7 @@ pub(super) fn device_of(path: &Path) -> Option<Device> {
     Some((found.stx_dev_major, found.stx_dev_minor))
 }
 
-/// Whether the device belongs to another file system than keelfs, according to the mounts of the process or of this
-/// machine. The kernel reuses device numbers, so the number of a former keelfs mount may mean something else by now.
+/// The kernel reuses device numbers, so the number of a former keelfs mount may mean something else by now.
 pub fn is_other_file_system(pid: u32, device: Device) -> bool {
     let tables = [table_of(pid), MountTable::own()];
     tables.iter().flat_map(|table| &table.0).any(|mount| mount.device == device && !mount.is_ours())

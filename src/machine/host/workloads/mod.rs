@@ -1,13 +1,8 @@
 //! Finds the *workloads* of this machine, its containers and listed services, and the files that their processes hold.
 //!
 //! When a process has lost a lock or its mount, keelfs must end the whole program, which its supervisor then starts
-//! again. Each container and service has a cgroup, such as `/system.slice/docker-ID.scope`. So keelfs uses cgroup v2 to
-//! find the processes that belong together, and to kill them. That works in the same way for all container engines.
-//!
-//! `cgroups` says which cgroups are workloads, and `workload` lists and kills them. `held_files` finds the mounts and
-//! files that a process holds, and `processes` reads other facts about a process.
-//!
-//! Nothing here sends a request to a mount, because a mount may wait for its cluster without a limit.
+//! again. keelfs uses cgroup v2 to find the processes that belong together, and to kill them. That works in the same
+//! way for all container engines.
 
 mod cgroups;
 mod held_files;

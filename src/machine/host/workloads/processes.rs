@@ -1,5 +1,4 @@
-//! Facts about one process, from `/proc`: its name, its namespaces, its mounts, and when it has started. keelfs needs
-//! them to find the containers and services that still hold a dead mount.
+//! Facts about one process, from `/proc`.
 
 use crate::host::mount_table::MountTable;
 use procfs_core::FromRead;
@@ -17,18 +16,17 @@ pub fn program_of(pid: u32) -> Option<String> {
     Some(String::from_utf8_lossy(&name).trim_end().escape_debug().to_string())
 }
 
-/// Identifies a namespace of a process. `kind` is `net`, for example. `None`: the process has ended.
+/// `kind` is `net`, for example. `None`: the process has ended.
 pub fn namespace_of(pid: u32, kind: &str) -> Option<PathBuf> {
     directory_of(pid).join("ns").join(kind).read_link().ok()
 }
 
-/// The table of the mounts that a process sees in its mount namespace.
 pub fn table_of(pid: u32) -> MountTable {
     MountTable::of(&directory_of(pid))
 }
 
-/// The directory in `/proc` that shows the files and mounts of a process. That is `/proc/PID`, unless the first thread
-/// of the process has ended. Then only the directories of the remaining threads show them.
+/// `/proc/PID`, unless the first thread of the process has ended. Then only the directories of the remaining threads
+/// show its files and mounts.
 pub(super) fn directory_of(pid: u32) -> PathBuf {
     let process = PathBuf::from(format!("/proc/{pid}"));
     let has_ended = |thread: &Path| thread.join("ns/mnt").read_link().is_err();
@@ -39,7 +37,7 @@ pub(super) fn directory_of(pid: u32) -> PathBuf {
     threads.find(|thread| !has_ended(thread)).unwrap_or(process)
 }
 
-/// When a process has started, as time since the boot.
+/// As time since the boot.
 pub(super) fn start_of(pid: u32) -> Option<Duration> {
     let ticks = Stat::from_file(format!("/proc/{pid}/stat")).ok()?.starttime;
     Some(Duration::from_millis(ticks * TICK.as_millis() as u64))

@@ -1,9 +1,7 @@
-//! A *workload* is a container, or a service that is listed in `/etc/keelfs/containers`. Its processes are those of one
-//! cgroup, so keelfs can find them all, and kill them together.
+//! Lists and kills workloads.
 //!
-//! When a process has lost a lock or its mount, keelfs may [kill its whole workload](super), so that the workload can
-//! start afresh. So what must survive never counts as a workload: a login, a container engine, and a cgroup that
-//! contains process 1, this process, a node, a mount, or a process outside our pid namespace.
+//! What must survive never counts as a workload: a login, a container engine, and a cgroup that contains process 1,
+//! this process, a node, a mount, or a process outside our pid namespace.
 
 use super::cgroups::{Hierarchy, WorkloadKind, classify, processes_below};
 use super::processes::{program_of, start_of};
@@ -17,12 +15,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs, io};
 
-/// The length of a container's id as engines show it.
 const SHORT_ID_DIGITS: usize = 12;
 
 const DOCKER_CONTAINERS: &str = "/var/lib/docker/containers";
 
-/// A container or a listed service that has processes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Workload {
     /// The directory of the cgroup.
@@ -39,12 +35,11 @@ impl Workload {
         found.into_iter().filter(|workload| !workload.is_protected()).collect()
     }
 
-    /// The workload to which a process belongs. `pid` may also be that of a thread.
+    /// `pid` may also be that of a thread.
     pub fn of_process(pid: u32) -> Option<Workload> {
         Hierarchy::find()?.workload_of(pid, &containers::units()).filter(|workload| !workload.is_protected())
     }
 
-    /// The unit of a listed service.
     pub fn unit(&self) -> Option<&str> {
         match &self.kind {
             WorkloadKind::Container { .. } => None,
@@ -63,14 +58,14 @@ impl Workload {
         self.container_id().and_then(name_in_docker).is_some()
     }
 
-    /// Whether the workload is frozen, as by `docker pause`. The runtime crun does not freeze the container's cgroup
-    /// itself, but a child of that cgroup with the name `container`.
+    /// The runtime crun does not freeze the container's cgroup itself, but a child of that cgroup with the name
+    /// `container`.
     pub fn is_paused(&self) -> bool {
         let is_frozen = |file| fs::read(self.cgroup.join(file)).is_ok_and(|value| value.starts_with(b"1"));
         is_frozen("cgroup.freeze") || is_frozen("container/cgroup.freeze")
     }
 
-    /// The processes of the workload, without those of the containers inside it.
+    /// Without those of the containers inside the workload.
     pub fn processes(&self) -> Vec<u32> {
         processes_below(&self.cgroup, &|name| container_id(name).is_none())
     }
@@ -81,12 +76,12 @@ impl Workload {
         started.min().map(|(_, pid)| pid)
     }
 
-    /// The start of the main process, as time since the boot (`CLOCK_BOOTTIME`).
+    /// As time since the boot (`CLOCK_BOOTTIME`).
     pub fn began(&self) -> Option<Duration> {
         self.processes().into_iter().filter_map(start_of).min()
     }
 
-    /// Send SIGKILL to all its processes, also to those of the containers inside it. Does not wait.
+    /// Also kills the containers inside the workload. Does not wait.
     pub fn kill(&self) -> io::Result<()> {
         let file = fs::OpenOptions::new().write(true).open(self.cgroup.join("cgroup.kill"));
         match file {
@@ -111,7 +106,6 @@ impl Workload {
         processes_below(&self.cgroup, &|_| true)
     }
 
-    /// Whether the cgroup contains a process that keelfs must never kill.
     fn is_protected(&self) -> bool {
         let is_keelfs = |pid| [Service::AnyNode, Service::AnyMount].iter().any(|any| Daemon::open(pid, any).is_some());
         // The kernel lists a process outside our pid namespace as 0.
@@ -122,8 +116,7 @@ impl Workload {
     }
 }
 
-/// `service backup.service`, `container web (0123456789ab)`, or `container 0123456789ab (nginx)`. Reads files, so take
-/// the name before the workload ends.
+/// Reads files, so take the name before the workload ends.
 impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = match &self.kind {
@@ -141,7 +134,6 @@ impl fmt::Display for Workload {
     }
 }
 
-/// The name of a container, from Docker's files. `None`: Docker has no such container.
 fn name_in_docker(id: &str) -> Option<String> {
     let text = fs::read(Path::new(DOCKER_CONTAINERS).join(id).join("config.v2.json")).ok()?;
     let settings: serde_json::Value = serde_json::from_slice(&text).ok()?;

@@ -1,14 +1,4 @@
-//! Passes the signals that `keelfs lock` gets on to the command that it runs.
-//!
-//! The process of `keelfs lock` is the *holder* of the lock. Its child is the [*guard*](super), in which this file
-//! runs. The guard starts the command's *first process*, and keeps track of all further processes of the command.
-//!
-//! For example, the holder gets `SIGTERM`, and passes it to the guard. The guard sends it to the first process, a
-//! shell. The shell ends, and leaves its program as an *orphan*, which becomes a child of the guard. The guard then
-//! sends the signal to that orphan too, but only once.
-//!
-//! [`PASSED`] are the signals to pass on, and [`STOPS`] are those with which a terminal stops a process group. With
-//! [`TERMINATE_ALL`] and [`KILL_ALL`], the holder orders the guard to end all processes of the command.
+//! Passes the signals that the holder gets on to the command.
 
 use super::signals::{KILL_ALL, PASSED, STOPS, TERMINATE_ALL};
 use super::state::{EndRequest, Guard};
@@ -29,7 +19,8 @@ impl Guard {
     pub(super) fn handle_signal(&mut self, info: &libc::siginfo_t) {
         // SAFETY: the field is a number, and zero if the sender has not set it.
         let sender = unsafe { info.si_pid() };
-        // The holder attaches a value to each signal that it passes on: 1 if the terminal has sent it, and otherwise 0.
+        // For the value, see `PASSED`.
+        //
         // SAFETY: the pointer is only compared, and is null if the sender has not set it.
         let is_of_terminal = unsafe { !info.si_value().sival_ptr.is_null() };
         match Signal::from_named_raw(info.si_signo) {
@@ -42,12 +33,10 @@ impl Guard {
             }
             Some(signal) if STOPS.contains(&signal) => self.was_suspended = true,
             Some(signal) if PASSED.contains(&signal) => {
-                // The signal may leave orphans in other process sessions. Note these sessions now, so that the guard
-                // does not mistake the orphans for daemons, which have detached on purpose and are left alone.
+                // The signal may leave orphans in other process sessions.
                 self.keep_sids();
-                // Pass the signal on if it is from the holder. Do so too if it is from the first process, which signals
-                // its parent in the belief that this is `keelfs lock`. Other senders, such as systemd, signal all
-                // processes of the command themselves.
+                // The first process signals its parent in the belief that this is `keelfs lock`. Other senders, such as
+                // systemd, signal all processes of the command themselves.
                 if sender == self.holder_pid || sender == self.first_process {
                     // A signal from the terminal has reached the whole foreground group, which is the holder's. The
                     // exception is `SIGHUP`, which sometimes reaches only the leader of the process session.
@@ -59,27 +48,23 @@ impl Guard {
         }
     }
 
-    /// Sends a signal to the first process, or after its end to the orphans that it has left. `has_reached_group`: the
-    /// terminal has sent the signal to the holder's group already, and no process should get it twice.
+    /// Sends a signal to the first process, or after its end to its orphans. No process should get the signal twice.
     fn forward(&mut self, signal: Signal, has_reached_group: bool) {
         let processes = self.command_processes();
         let reached = processes.iter().filter(|process| has_reached_group && process.group == self.holders_group);
         let mut told: BTreeSet<i32> = reached.map(|process| process.pid).collect();
-        // There is no exit code as long as the first process runs.
         let receivers = if self.exit_code.is_none() { vec![self.first_process] } else { self.orphans() };
         send_once(receivers, signal, &mut told);
 
-        // If this signal ends the first process, that process may leave orphans, which must get the signal too (see
-        // `forward_end_request`). That is needless after a Ctrl-C: the terminal has signalled all programs in the
-        // foreground.
+        // If this signal ends the first process, its orphans must get the signal too. That is needless after a Ctrl-C:
+        // the terminal has signalled all programs in the foreground.
         let asks_to_end = signal == Signal::TERM || (signal == Signal::INT && !has_reached_group);
         if asks_to_end {
             self.end_request = Some(EndRequest { signal, told });
         }
     }
 
-    /// A shell that is told to end does not tell the program for which it waits, and leaves it as an orphan. So once
-    /// the first process has ended, this passes the [`EndRequest`] on to the orphans that have not got it.
+    /// A shell that is told to end does not tell the program for which it waits, and leaves it as an orphan.
     pub(super) fn forward_end_request(&mut self) {
         if self.exit_code.is_none() {
             return;
@@ -100,7 +85,6 @@ impl Guard {
     }
 }
 
-/// Sends a signal to those of these processes that are not in `told`, and adds them to it.
 fn send_once(pids: Vec<i32>, signal: Signal, told: &mut BTreeSet<i32>) {
     for pid in pids {
         let is_new = told.insert(pid);

@@ -1,8 +1,5 @@
-//! Ensures that the *command* of `keelfs lock` runs only while the lock is held.
-//!
-//! `keelfs lock`, the *holder* of the lock, starts a second process, the *guard*, which starts the command. The guard
-//! ends when all processes of the command have ended. It kills them if the holder dies, or has not renewed the lock by
-//! its deadline.
+//! The guard, which starts the command, and ends when all processes of the command have ended. It kills them if the
+//! holder dies, or has not renewed the lock by its deadline.
 //!
 //! For example, the command is a shell script that starts a program in the background, and ends. The shell is the
 //! command's *first process*, whose exit code is that of the command. The program is now an *orphan*, a process whose
@@ -10,16 +7,7 @@
 //! children, and it waits for them.
 //!
 //! The exception is a *daemon*, an orphan that has detached on purpose: the guard neither waits for it nor kills it. A
-//! daemon is recognized by its session id (*sid*, see setsid(2)), which differs from the guard's.
-//!
-//! | file | contents |
-//! |---|---|
-//! | `state` | what the guard knows about its command |
-//! | `signals` | the signals between the holder and the guard |
-//! | `start` | starts the command, so that it dies with the guard |
-//! | `daemons` | which processes belong to the command |
-//! | `forwarding` | passes signals on to these processes |
-//! | `terminal` | continues a command that the terminal has stopped |
+//! daemon is recognized by its *sid*, the id of its process session, which differs from the guard's.
 
 mod daemons;
 mod forwarding;
@@ -44,10 +32,7 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-/// The longest wait for a signal, before the guard checks its processes again.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The time between two searches for daemons. An orphan counts as a daemon only when two searches have found it. If a
-/// signal has ended the orphan's parent, the orphan is no daemon. The delay lets the guard learn of that signal.
 const DAEMON_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 // Exit codes, as shells use them.
@@ -56,14 +41,13 @@ const EXIT_NOT_FOUND: i32 = 127;
 /// `timeout` and shells use the exit codes from this one upward to report that a timeout or a signal ended a program.
 const EXIT_ENDED_MIN: i32 = 124;
 
-/// Runs `keelfs guard` with this command, and exits with its code. The process starts with all signals blocked.
+/// Runs `keelfs guard`. The process starts with all signals blocked.
 pub fn guard(words: &[OsString]) -> ExitResult {
     let _ = rustix::thread::set_name(GUARD_NAME);
     let deadline = Deadline::inherit().context(|| "cannot get the timer of `keelfs lock`".into())?;
     set_child_subreaper(Some(getpid())).context(|| "cannot adopt orphans".into())?;
 
-    // The command must die if the guard dies. Without a terminal, `start` therefore has the kernel kill the command's
-    // process group when this pipe is closed. So the pipe must stay open until the guard exits.
+    // The pipe must stay open until the guard exits: see `start`.
     let terminal = File::open("/dev/tty").ok();
     let pipe = std::io::pipe().context(|| "cannot make a pipe".into())?;
     let killing_pipe = terminal.is_none().then_some(&pipe);
@@ -83,12 +67,11 @@ pub fn guard(words: &[OsString]) -> ExitResult {
 }
 
 impl Guard {
-    /// Watches the command until all its processes have ended, and returns its exit code.
+    /// Returns the exit code of the command.
     fn run(mut self, deadline: &Deadline) -> i32 {
         let mut looked_for_daemons = Instant::now();
         loop {
-            // Wait for one signal, and then handle the other pending ones without waiting. The wait ends at the
-            // deadline, unless the killing has begun: a passed deadline would otherwise make this loop spin.
+            // The wait ends at the deadline, unless the killing has begun: a passed deadline would make this loop spin.
             let mut pause = if self.is_killing { PAUSE } else { PAUSE.min(deadline.time_left()) };
             while let Some(signal) = next_signal(pause) {
                 self.handle_signal(&signal);
@@ -105,8 +88,7 @@ impl Guard {
             self.forward_end_request();
             self.continue_stopped();
 
-            // Once the first process has ended, the guard exits if at most daemons are left, which are not awaited.
-            // Check that twice: if a process forks and ends while `/proc` is being read, one reading can miss both that
+            // Check twice: if a process forks and ends while `/proc` is being read, one reading can miss both that
             // process and its child.
             if let Some(code) = self.exit_code
                 && (!has_children || (self.awaited().is_empty() && self.awaited().is_empty()))
@@ -120,14 +102,14 @@ impl Guard {
         }
     }
 
-    /// Collects the children that have ended, and notes the exit code of the command. Returns whether a child is left.
+    /// Returns whether a child is left.
     fn reap(&mut self) -> bool {
         loop {
             match rustix::process::wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if pid.as_raw_pid() == self.first_process && self.exit_code.is_none() => {
                     self.exit_code = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
                     // If the first process was ended by force, its orphans have not detached on purpose, even if they
-                    // have another sid. Remember their sids, so that they do not count as daemons.
+                    // have another sid.
                     if self.exit_code.is_some_and(|code| code >= EXIT_ENDED_MIN) {
                         self.keep_sids();
                     }

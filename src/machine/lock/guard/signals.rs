@@ -1,8 +1,5 @@
-//! The signals between `keelfs lock` and its guard, and the system calls that block and await signals.
-//!
-//! `keelfs lock` is the *holder* of a lock. Its child, the [*guard*](super), runs the user's *command*, and kills the
-//! command if the lock is lost. The guard installs no signal handlers: it blocks all signals, and takes them one by one
-//! with [`next_signal`].
+//! The signals between the holder and the guard. The guard installs no handlers: it blocks all signals, and takes them
+//! one by one with [`next_signal`].
 
 use rustix::process::Signal;
 use std::io::{Error, Result};
@@ -16,10 +13,9 @@ use std::time::Duration;
 pub const PASSED: [Signal; 6] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 /// The signals with which a terminal stops a process group.
 pub const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
-/// With this signal, the holder orders the guard to send `SIGTERM` to all processes of the command.
+/// Orders the guard to send `SIGTERM` to all processes of the command.
 pub const TERMINATE_ALL: Signal = Signal::ALARM;
-/// With this signal, the holder orders the guard to kill all processes of the command. The kernel sends the same signal
-/// when the holder dies.
+/// Orders the guard to kill all processes of the command. The kernel sends the same signal when the holder dies.
 pub const KILL_ALL: Signal = Signal::VTALARM;
 
 fn all_signals() -> libc::sigset_t {
@@ -31,13 +27,13 @@ fn all_signals() -> libc::sigset_t {
     }
 }
 
-/// Blocks or unblocks all signals. `how` is `SIG_BLOCK` or `SIG_UNBLOCK`.
+/// `how` is `SIG_BLOCK` or `SIG_UNBLOCK`.
 pub fn mask_signals(how: libc::c_int) -> Result<()> {
     // SAFETY: the pointer is valid.
     checked(unsafe { libc::sigprocmask(how, &all_signals(), std::ptr::null_mut()) })
 }
 
-/// Waits for a blocked signal. `within` must be less than a second.
+/// `within` must be less than a second.
 pub(super) fn next_signal(within: Duration) -> Option<libc::siginfo_t> {
     let time = libc::timespec { tv_sec: 0, tv_nsec: within.subsec_nanos().into() };
     // SAFETY: all zeros are a valid value, and the pointers are valid.
@@ -47,7 +43,6 @@ pub(super) fn next_signal(within: Duration) -> Option<libc::siginfo_t> {
     }
 }
 
-/// Turns the result of a call of the C library into a `Result`.
 pub fn checked(result: libc::c_int) -> Result<()> {
     if result < 0 { Err(Error::last_os_error()) } else { Ok(()) }
 }

@@ -1,10 +1,7 @@
-//! Starts the command of `keelfs lock` as a child of the guard, so that the command dies if the guard dies.
+//! Starts the command so that it dies if the guard dies.
 //!
-//! The [*guard*](super) is the process between `keelfs lock` and the user's command, and kills the command if the lock
-//! is lost. A command that outlived its guard could go on without the lock.
-//!
-//! On a terminal, the command stays in the process group of `keelfs lock`, as with flock(1). Without a terminal, the
-//! command gets a group of its own, which the kernel kills even if `keelfs lock` and the guard die together.
+//! On a terminal, the command stays in the holder's process group, as with flock(1). Without a terminal, the command
+//! gets a group of its own, which the kernel kills even if the holder and the guard die together.
 
 use super::signals::{checked, mask_signals};
 use crate::lock::deadline;
@@ -15,20 +12,19 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// The request of fcntl(2) that chooses the signal for a descriptor's events. The number is from fcntl.h.
+/// From fcntl.h.
 const F_SETSIG: libc::c_int = 10;
 
-/// Starts the command, and returns its pid.
+/// Returns the pid of the command.
 ///
-/// The caller passes a pipe if there is no terminal. The command then gets its own process group, and each end of the
-/// pipe is set to send `SIGKILL` to that group when the other end is closed. Only the guard keeps the pipe open, so the
-/// kernel kills the group if the guard dies.
+/// The caller passes a pipe if there is no terminal. Each end of the pipe is set to send `SIGKILL` to the command's
+/// group when the other end is closed. Only the guard keeps the pipe open, so the kernel kills the group if the guard
+/// dies.
 pub(super) fn start(words: &[OsString], pipe: Option<&(PipeReader, PipeWriter)>) -> Result<i32> {
     let own_group = match pipe {
         Some((reader, writer)) => Some((new_group()?, [reader.as_raw_fd(), writer.as_raw_fd()])),
         None => None,
     };
-    // This runs in the new process, before it executes the command.
     let prepare = move || {
         // If the guard dies, the kernel kills at least this process, even without the pipe.
         set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -43,14 +39,12 @@ pub(super) fn start(words: &[OsString], pipe: Option<&(PipeReader, PipeWriter)>)
     };
 
     let mut command = Command::new(&words[0]);
-    // The variable tells the guard where to find the timer of the lock's deadline, and is not meant for the command.
     command.args(&words[1..]).env_remove(deadline::VARIABLE);
     // SAFETY: the closure only makes system calls.
     unsafe { command.pre_exec(prepare) };
     Ok(command.spawn()?.id() as i32)
 }
 
-/// Has the kernel send `SIGKILL`, in place of `SIGIO`, to a process group when this end of a pipe becomes ready.
 fn kill_group_on_event(end: RawFd, group: i32) -> Result<()> {
     for (request, value) in [(libc::F_SETOWN, -group), (F_SETSIG, libc::SIGKILL), (libc::F_SETFL, libc::O_ASYNC)] {
         // SAFETY: the descriptor is open, and these requests take an integer.
@@ -59,12 +53,11 @@ fn kill_group_on_event(end: RawFd, group: i32) -> Result<()> {
     Ok(())
 }
 
-/// Creates a process group for the command to join, and returns its id. The group's leader is a child that ends at
-/// once, because the command must not be the leader: if the command is setsid(1) and leads a group, it forks, and does
-/// not wait for its program.
+/// Creates a process group for the command to join. The command must not be its leader: if setsid(1) leads a group, it
+/// forks, and does not wait for its program.
 ///
-/// The ended leader keeps the group in existence, because the guard collects that child only after the command has
-/// joined.
+/// So the leader is a child that ends at once. It keeps the group in existence, because the guard collects it only
+/// after the command has joined.
 fn new_group() -> Result<i32> {
     // SAFETY: the child only ends.
     let leader = unsafe { libc::fork() };

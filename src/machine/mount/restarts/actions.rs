@@ -1,14 +1,4 @@
-//! Ends and starts the containers and services that use the mount, its *subjects*.
-//!
-//! A subject needs a restart if it still uses a dead mount, or has lost a lock. [A loop](super) checks the subjects
-//! periodically, and plans an action for each. This file carries out that plan.
-//!
-//! The *history* of a subject records what was done, so that later checks, and the next mount, can go on from there:
-//!
-//! * `Ended`: the container needs a start. This is saved before the container is killed, so that the next mount starts
-//!   the container even if this process dies at that moment.
-//! * `Awaited`: the subject is expected to come back, but no check has seen it work yet.
-//! * `GivenUp`: keelfs does not start the subject any more.
+//! Carries out the plan of a check: ends and starts subjects, and records that in their histories.
 
 use super::discovery::PendingStart;
 use super::memory::Restarts;
@@ -20,11 +10,9 @@ use keelfs_proxy::since_boot;
 use std::time::{Duration, Instant};
 
 impl Restarts<'_> {
-    /// Stops or kills the subjects for which the plan says so, all at the same time.
     pub(super) fn end_all(&mut self, plan: &[(Subject, Action)]) {
-        // A *workload* is the running processes of a subject. They may take long to exit, and the loop must not end the
-        // workload again meanwhile. So remember the workload as long as it has processes that began before the loop
-        // ended it. Processes that began later are those of a new start.
+        // A workload may take long to exit, and the loop must not end it again meanwhile. Processes that began later
+        // are those of a new start.
         self.ended_workloads.retain(|workload, ended_at| workload.began().is_some_and(|began| began <= *ended_at));
         let is_yet_to_end = |subject: &Subject| {
             subject.workload.as_ref().is_some_and(|workload| !self.ended_workloads.contains_key(workload))
@@ -32,8 +20,7 @@ impl Restarts<'_> {
         let due: Vec<_> = plan.iter().filter(|(subject, action)| action.ends() && is_yet_to_end(subject)).collect();
 
         // Save first that the plain containers need a start, because this process may be killed while it ends them.
-        // Other subjects need no such note: systemd restarts a unit, and a supervisor such as Swarm or Kubernetes
-        // replaces its own containers.
+        // Other subjects need no such note: systemd or their supervisor starts them again.
         for (subject, _) in &due {
             if matches!(subject.key, SubjectKey::Container(..)) {
                 self.histories.insert(subject.key.clone(), History::Ended);
@@ -45,7 +32,7 @@ impl Restarts<'_> {
         let outcomes = engines::in_parallel(&due, |(subject, action)| subject.end(*action));
         for ((subject, action), outcome) in due.into_iter().zip(outcomes) {
             match outcome {
-                // The owner has stopped the container at the same time. Without a history, it is not started again.
+                // Without a history, the container is not started again.
                 Ok(EndOutcome::ByOwner) => {
                     self.histories.remove(&subject.key);
                 }
@@ -62,7 +49,7 @@ impl Restarts<'_> {
         }
     }
 
-    /// Remembers that the loop has ended a subject. `begun` is when it began to do so, as time since the boot.
+    /// `begun` is when the loop began to end the subject, as time since the boot.
     fn remember_end(&mut self, subject: &Subject, outcome: EndOutcome, begun: Duration) {
         if let Some(workload) = &subject.workload {
             self.ended_workloads.insert(workload.clone(), begun);
@@ -71,14 +58,12 @@ impl Restarts<'_> {
             EndOutcome::Restarted => {
                 self.histories.insert(subject.key.clone(), History::Awaited);
             }
-            // These jobs were aborted together with the unit, and must never be started again.
             EndOutcome::WithJobs(jobs) => {
                 self.histories.extend(jobs.into_iter().map(|job| (SubjectKey::Unit(job), History::GivenUp)))
             }
             EndOutcome::Ended | EndOutcome::ByOwner => {
-                // A container with a restart policy now awaits its start. Meanwhile, a supervisor that keelfs does not
-                // know may replace the container by a new one with the same name. `discovery` waits a limited time for
-                // such a successor, and so needs the name and the time of the end.
+                // Before the container's start, a supervisor that keelfs does not know may replace it by a new one with
+                // the same name. `discovery` waits a limited time for such a successor.
                 if let Some(container) = &subject.container
                     && container.has_restart_policy
                 {
@@ -89,14 +74,12 @@ impl Restarts<'_> {
         }
     }
 
-    /// Starts the subjects for which the plan says so. A subject may need the bind mounts that `/etc/fstab` makes from
-    /// directories of the mount. So until these show the new mount, or the wait for them has ended (`binds_back_at`),
-    /// this starts only the systemd units of the bind mounts themselves.
+    /// A subject may need the bind mounts. So until these are back, this starts only their own units.
     pub(super) fn start_all(&mut self, plan: &[(Subject, Action)]) {
         let is_bind = |subject: &Subject| matches!(&subject.key, SubjectKey::Unit(name) if name.ends_with(".mount"));
         let planned = plan.iter().filter(|(_, action)| *action == Action::Start).map(|(subject, _)| subject);
         let mut due: Vec<_> = planned.filter(|subject| self.binds_back_at.is_some() || is_bind(subject)).collect();
-        // A container may need another one, so the order matters. Subjects without a container sort first.
+        // Subjects without a container sort first.
         due.sort_by_key(|subject| subject.container.as_ref().map(engines::Container::start_order));
 
         for subject in due {

@@ -1,5 +1,4 @@
-//! Stores the histories of one mount point in a local file, for the next mount there. A *history* is what a mount
-//! remembers about a container or service that uses it (a *subject*), such as that the subject was running.
+//! Stores the histories of one mount point in a local file, for the next mount there.
 //!
 //! When a mount is killed, its containers may crash before the next mount runs. Only this file then says that they were
 //! running, and so should run again. Other releases read the file too, so its JSON must not change.
@@ -19,7 +18,6 @@ pub const DIRECTORY: &str = "/var/lib/keelfs-containers";
 
 pub type Histories = BTreeMap<SubjectKey, History>;
 
-/// The content of the file.
 #[derive(Default, Serialize, Deserialize)]
 struct Stored {
     /// The id of the boot during which the file was written.
@@ -33,12 +31,12 @@ pub fn save(point: &Path, histories: &Histories) -> io::Result<()> {
     durable::replace(&file_of(point), &serde_json::to_vec(&stored)?, 0o600)
 }
 
-/// The histories with which a new mount at this point begins. Empty if the file is missing or damaged.
+/// Empty if the file is missing or damaged.
 pub fn inherit(point: &Path) -> Histories {
     parse(&fs::read(file_of(point)).unwrap_or_default(), &proc::boot_id())
 }
 
-/// The histories that a new mount inherits from the bytes of the file. `boot` is the id of the present boot.
+/// `boot` is the id of the present boot.
 fn parse(bytes: &[u8], boot: &str) -> Histories {
     let stored: Stored = serde_json::from_slice(bytes).unwrap_or_default();
     let has_rebooted = stored.boot != boot;
@@ -51,20 +49,17 @@ fn parse(bytes: &[u8], boot: &str) -> Histories {
     inherited
 }
 
-/// What a history of the former mount means to the new one. `has_rebooted`: the machine has booted since the history
-/// was saved. `None`: the subject is forgotten.
+/// What a history of the former mount means to the new one. `None`: the subject is forgotten.
 fn inherited_history(key: &SubjectKey, history: History, has_rebooted: bool) -> Option<History> {
     match (key, history) {
-        // After a boot, forget the containers that are replaced rather than started again. Their supervisors, such as
-        // Swarm and Kubernetes, move them away from a machine that is down.
+        // Supervisors such as Swarm and Kubernetes move their containers away from a machine that is down.
         (SubjectKey::SwarmService(_) | SubjectKey::Volumes(_), _) if has_rebooted => None,
-        // A boot gives a failed unit a new chance. So forget that the unit had failed by itself (`Unrelated`, which
-        // only units get), or that keelfs had started it in vain (`GivenUp`).
+        // A boot gives a failed unit a new chance. Only units get the history `Unrelated`.
         (_, History::Unrelated) | (SubjectKey::Unit(_), History::GivenUp) if has_rebooted => None,
-        // The container ran, or was expected back (`Awaited`), when the machine went down. This case has a history of
-        // its own, because after a boot, a container without a restart policy is meant to stay down.
+        // This case has a history of its own, because after a boot, a container without a restart policy is meant to
+        // stay down.
         (SubjectKey::Container(..), History::Runs | History::Awaited) if has_rebooted => Some(History::BeforeBoot),
-        // The end of the former mount may have harmed a subject that ran. It is awaited until it works on the new one.
+        // The end of the former mount may have harmed a subject that ran.
         (_, History::Runs) => Some(History::Awaited),
         _ => Some(history),
     }

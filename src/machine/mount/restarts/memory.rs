@@ -1,10 +1,4 @@
-//! What [the loop](super) that restarts containers and services remembers from one check to the next.
-//!
-//! A container or service that uses the mount is a *subject*. If it holds a dead mount, or has lost a lock, the loop
-//! ends it and starts it again. Only a later check shows whether that has helped, so each subject has a *history*: what
-//! earlier checks have seen and done. Only the histories are saved for the next mount.
-//!
-//! A *workload* is the running processes of a subject, and an *engine* is Docker or Podman.
+//! What [the loop](super) remembers from one check to the next. Only the histories are saved for the next mount.
 
 use super::discovery::PendingStart;
 use super::history_file::{self, Histories};
@@ -23,13 +17,11 @@ const SETTLING_TIME: Duration = Duration::from_secs(15);
 /// Something that `keelfs status` shows.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Problem {
-    /// Set if the subject's engine or systemd is restarting it. In a crash loop, the subject runs briefly between the
-    /// restarts, but its problem must stay. `Action::KeepReport` finds the problem by this key, and keeps it.
+    /// Set if the subject's supervisor is restarting it, so that `Action::KeepReport` finds the problem.
     pub(super) restarting: Option<SubjectKey>,
     pub(super) text: String,
 }
 
-/// What the loop remembers from one check to the next.
 pub(super) struct Restarts<'a> {
     pub(super) mount: &'a WatchedMount,
     pub(super) histories: Histories,
@@ -40,22 +32,16 @@ pub(super) struct Restarts<'a> {
     /// The subjects that had a restart policy at the last check. If one of them has none now, its owner has removed the
     /// policy, and wants the subject to stay down.
     pub(super) with_policy: BTreeSet<SubjectKey>,
-    /// The problems of the last check.
     pub(super) problems: BTreeSet<Problem>,
     /// The workloads that the loop has ended, and whose processes still exist. The value is when the loop began to end
     /// the workload, as time since the boot.
     pub(super) ended_workloads: BTreeMap<Workload, Duration>,
-    /// The containers that the loop has ended, and not yet started.
     pub(super) pending_starts: BTreeMap<SubjectKey, PendingStart>,
     /// The devices of the earlier mounts at this path whose process has ended.
     pub(super) dead_devices: BTreeSet<Device>,
-    /// When the settling time last began. After the mount's start or an outage, this is `None` until a majority
-    /// answers. The time also begins anew when the loop finds that an earlier mount has died.
+    /// After the mount's start or an outage, this is `None` until a majority answers.
     pub(super) settling_began: Option<Instant>,
-    /// When the mount became ready for containers, as time since the boot. `None`: it is not ready yet.
-    ///
-    /// `/etc/fstab` may bind directories of the mount to other paths, which subjects may need. So a new mount is ready
-    /// only when those bind mounts show it too, or the wait for that has timed out.
+    /// When the bind mounts were back, or the wait for them ended, as time since the boot.
     pub(super) binds_back_at: Option<Duration>,
     /// The last check has ended or started something.
     pub(super) has_acted: bool,
@@ -80,12 +66,10 @@ impl Restarts<'_> {
         }
     }
 
-    /// Whether no majority has answered since the start, or since the loop last found an outage.
     pub(super) fn awaits_majority(&self) -> bool {
         self.settling_began.is_none()
     }
 
-    /// Whether the mount is not yet ready for containers, or its settling time is not over.
     pub(super) fn is_settling(&self) -> bool {
         self.binds_back_at.is_none() || self.settling_began.is_none_or(|began| began.elapsed() < SETTLING_TIME)
     }
@@ -95,19 +79,16 @@ impl Restarts<'_> {
         self.has_acted || self.is_settling()
     }
 
-    /// Adopts the new histories, and forgets the counts and pending starts that they make obsolete.
     pub(super) fn adopt_histories(&mut self, plan: &[(Subject, Action)], histories: Histories) {
         self.histories = histories;
         // An exempt container has a restart policy too, although its owner has told keelfs to leave it alone.
         let with_policy = plan.iter().filter(|(subject, _)| matches!(subject.policy, Policy::Restart | Policy::Exempt));
         self.with_policy = with_policy.map(|(subject, _)| subject.key.clone()).collect();
-        // The count of starts ends when a subject works again or is forgotten. A start is pending only as long as the
-        // history says that the loop has ended the subject and must start it.
         self.starts.retain(|key, _| self.histories.get(key).is_some_and(|history| *history != History::Runs));
         self.pending_starts.retain(|key, _| self.histories.get(key) == Some(&History::Ended));
     }
 
-    /// Saves changed histories. After a lazy unmount nothing is saved, because the file belongs to the next mount.
+    /// After a lazy unmount nothing is saved, because the file belongs to the next mount.
     pub(super) fn save(&mut self) {
         if self.histories == self.saved || !self.mount.is_mounted_at(&self.mount.path) {
             return;

@@ -1,21 +1,17 @@
-//! Keeps the containers and services that use a mount running, and restarts those that still use a dead mount. Of the
-//! services, it handles only those that are listed in `/etc/keelfs/containers`.
+//! Keeps the containers and listed services that use a mount running, and restarts those that still use a dead mount.
 //!
 //! For example, the process of a mount is killed, and the node mounts again. A database container still has the dead
-//! mount as its volume, and its engine, Docker or Podman, sees no reason to restart it. The new mount finds that
-//! container, kills it, and starts it again. The same happens to a container that has lost a lock, and that the mount
-//! has therefore *fenced*: its changes fail. Fencing is what makes such a loss safe; this module only gets the programs
-//! working again.
+//! mount as its volume, and its engine sees no reason to restart it. The new mount finds that container, kills it, and
+//! starts it again. The same happens to a container that the mount has fenced. Fencing is what makes a loss safe; this
+//! module only gets the programs working again.
 //!
-//! Each such container or service is a *subject*, and its running processes are a *workload*. A thread of the mount's
-//! process runs *the loop*, which repeats a *check* of four steps:
+//! Each such container or service is a *subject*. A thread of the mount's process runs *the loop*, which repeats a
+//! *check* of four steps:
 //!
 //! 1. `discovery` finds the subjects, and their present states.
 //! 2. `rules` decides on an action for each, from its state and its *history*: what earlier checks have seen and done.
 //! 3. `problems` reports the subjects that do not work, and `actions` has `subject` end or start them.
 //! 4. `history_file` saves the histories for the next mount.
-//!
-//! `check` runs these steps, and `memory` is what the loop keeps from one check to the next.
 //!
 //! Invariants:
 //!
@@ -56,15 +52,13 @@ use watched::WatchedMount;
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 
-/// Start the loop for the mount that this process serves at `path`. The loop writes its problems and restarts to the
-/// returned findings, and ends when the caller drops them.
+/// Starts the loop, which ends when the caller drops the returned findings.
 ///
 /// Without the option `restart`, the loop stops and kills nothing, but still reports subjects, and starts those that
-/// have failed for lack of the mount. It then runs only on a machine that was set up for containers, and only for a
-/// mount that is made at each boot.
+/// have failed for lack of the mount.
 ///
-/// `is_in_our_namespace` is false if the mount was made in another mount namespace, as by `mount -N`. `path` then means
-/// another place for this process, and the loop does not run.
+/// If the mount was made in another mount namespace, as by `mount -N`, `path` means another place for this process, and
+/// the loop does not run.
 pub fn spawn(
     path: &Path,
     proxy: &Proxy,
@@ -95,7 +89,6 @@ pub fn spawn(
     findings
 }
 
-/// The loop, which runs until the mount has ended and has dropped its findings.
 fn watch(mount: &WatchedMount) {
     let is_wanted = mount.restart || (containers::are_chosen() && points::is_permanent(&mount.path));
     if !is_wanted {
@@ -106,7 +99,6 @@ fn watch(mount: &WatchedMount) {
     let mut checked = Instant::now();
     let mut cgroups = None;
     while mount.findings.strong_count() > 0 {
-        // The number of cgroups changes when a container or a service starts or ends.
         let former_cgroups = std::mem::replace(&mut cgroups, workloads::cgroup_count());
         let is_due = cgroups != former_cgroups || checked.elapsed() >= INTERVAL_MAX;
         if is_due || restarts.is_busy() || !mount.fenced().is_empty() {

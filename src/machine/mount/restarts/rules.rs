@@ -1,16 +1,10 @@
-//! Decides what to do about one *subject*: a container or a systemd unit that uses the mount.
+//! Decides what to do about one subject. [`decide`] is a pure function of the [`Facts`]. The *live* mount is the one
+//! that makes the check. A *former* mount at its path may have died.
 //!
-//! Every few seconds, a *check* finds the state of each subject, and calls [`decide`], a pure function of the
-//! [`Facts`]. The result is an action, and the subject's *history*: what the next check, or the next mount, will
-//! remember of it. The *live* mount is the one that makes the check. A *former* mount at its path may have died.
-//!
-//! For example, a container does not run, and its engine, Docker or Podman, shows an error about its volume. If the
-//! history says that the container ran on the former mount, it is started. Without a history, the error may be months
-//! old, so it is only reported. Wherever the facts leave a doubt, the rules report and change nothing.
-//!
-//! keelfs starts a subject only if its policy is [`Policy::Restart`], and there is evidence that it should run now. For
-//! a container, only a history is such evidence. A failed start is no evidence, because the engines keep its error for
-//! ever. For a unit, a failed start is evidence too, because only the journal of this boot is searched for it.
+//! Wherever the facts leave a doubt, the rules report and change nothing. keelfs starts a subject only if its policy is
+//! [`Policy::Restart`], and there is evidence that it should run now. For a container, only a history is such evidence.
+//! A failed start is no evidence, because the engines keep its error for ever. For a unit, a failed start is evidence
+//! too, because only the journal of this boot is searched for it.
 
 use keelfs_fs::Harm;
 use serde::{Deserialize, Serialize};
@@ -20,7 +14,6 @@ const CONTAINER_STARTS_MAX: u32 = 3;
 /// systemd repeats the start of a unit by itself, so keelfs starts a unit only once.
 const UNIT_STARTS_MAX: u32 = 1;
 
-/// What a check has found out about a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubjectState {
     /// The subject runs, and sees the live mount.
@@ -45,7 +38,6 @@ pub enum SubjectState {
     Unknown,
 }
 
-/// Why a running subject cannot work properly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The subject has lost a lock, changes, or open files.
@@ -65,8 +57,7 @@ pub enum Fault {
 pub enum Policy {
     /// keelfs may start it: it is a container with a restart policy, or a unit that is not a job.
     Restart,
-    /// Nobody: it is a container without a restart policy, or a *job*. A job is a unit that is not known to be meant to
-    /// keep running, so another start could repeat its work.
+    /// Nobody: it is a container without a restart policy, or a job.
     Never,
     /// The container has a restart policy, but its owner has told keelfs to leave it alone.
     Exempt,
@@ -76,7 +67,6 @@ pub enum Policy {
     Supervised,
 }
 
-/// What is remembered about a subject from one check to the next, also across mounts and boots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum History {
     /// The subject ran at the last check.
@@ -85,41 +75,33 @@ pub enum History {
     Awaited,
     /// The subject ran when the machine went down.
     BeforeBoot,
-    /// keelfs has ended the subject, and must start it again. [`decide`] only keeps this history; its caller sets it,
-    /// just before ending a container.
+    /// keelfs has ended the subject, and must start it again. [`decide`] only keeps this history; its caller sets it.
     Ended,
-    /// The subject has failed while the mount worked, so the failure is unrelated to the mount.
+    /// The subject has failed while the mount worked.
     Unrelated,
     /// The starts by keelfs have not helped. No later mount repeats them, because the owner may have replaced the
     /// subject by then.
     GivenUp,
 }
 
-/// All that the rules know about a subject.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
     pub state: SubjectState,
     pub policy: Policy,
     /// The subject had a restart policy at the last check.
     pub had_policy: bool,
-    /// `None`: nothing is remembered about the subject.
     pub history: Option<History>,
-    /// Whether keelfs may stop or kill the subject. It may not with the mount option `norestart`, nor if the subject is
-    /// paused or exempt.
     pub may_end: bool,
     /// How often keelfs has started the subject since it last worked.
     pub starts: u32,
-    /// The mount is *settling*: it is new, or has just had an outage. If a subject fails now, the mount counts as the
-    /// cause.
     pub is_settling: bool,
 }
 
-/// What to do about a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Nothing,
-    /// Add no report. But if the last check has reported that the subject's supervisor is restarting it, repeat that
-    /// report: a subject in a crash loop runs briefly between its restarts, so the problem may not be over.
+    /// If the last check has reported that the subject's supervisor is restarting it, repeat that report: a subject in
+    /// a crash loop runs briefly between its restarts.
     KeepReport,
     /// Have `keelfs status` name the subject. `Start`, `Stop` and `Kill` do that too.
     Report,
@@ -138,26 +120,22 @@ impl Action {
     }
 }
 
-/// Returns the action for a subject, and its new history. With `None`, the subject is forgotten.
+/// With the history `None`, the subject is forgotten.
 pub fn decide(facts: Facts) -> (Action, Option<History>) {
     use History::{Awaited, BeforeBoot, Ended, GivenUp, Runs, Unrelated};
     let Facts { state, policy, history, starts, is_settling, .. } = facts;
-    // With each of these histories, the subject should run, but has not been seen to work since a failure.
     let has_yet_to_recover = matches!(history, Some(Awaited | BeforeBoot | Ended | GivenUp));
     let has_policy = policy == Policy::Restart;
-    // Without a restart policy, a subject should stay down if the owner has just removed the policy, if keelfs has
-    // given up on it, or if the machine has booted since it ran.
     let is_meant_to_stay_down =
         policy == Policy::Never && (facts.had_policy || matches!(history, Some(GivenUp | BeforeBoot)));
-    // Start the subject, unless keelfs has done so `limit` times. If it may not be started, give up and report it.
     let start_at_most = |limit, next_history| {
         let may_start = has_policy && starts < limit && history != Some(GivenUp);
         if may_start { (Action::Start, Some(next_history)) } else { (Action::Report, Some(GivenUp)) }
     };
 
     match state {
-        // The subject runs, or may run. It has not recovered while it is young, nor while the mount is settling,
-        // because the failure of the mount may still bring it down in that time.
+        // A subject has not recovered while it is young, nor while the mount is settling, because the failure of the
+        // mount may still bring it down.
         SubjectState::Unknown => (Action::Nothing, history.or(Some(Runs))),
         SubjectState::Works if has_yet_to_recover && is_settling => (Action::Nothing, Some(Awaited)),
         SubjectState::Young if has_yet_to_recover => (Action::KeepReport, Some(Awaited)),
@@ -166,15 +144,13 @@ pub fn decide(facts: Facts) -> (Action, Option<History>) {
         SubjectState::Changing if has_yet_to_recover => (Action::Report, history),
         SubjectState::Changing => (Action::Nothing, history),
 
-        // A unit has failed. It is started only in the two cases in which the mount may be the cause:
-        // * The unit has not worked since a failure of the mount.
-        // * The mount is settling, and the unit had not already failed by itself.
+        // A failed unit is started only if the mount may be the cause.
         SubjectState::Failed if has_yet_to_recover || (is_settling && history != Some(Unrelated)) => {
             start_at_most(UNIT_STARTS_MAX, Awaited)
         }
         SubjectState::Failed | SubjectState::Reset => (Action::Nothing, Some(Unrelated)),
 
-        // The subject is down in another way. It is started only if keelfs has ended it, or if a start has failed for
+        // A subject that is down in another way is started only if keelfs has ended it, or if a start has failed for
         // lack of the mount.
         _ if is_meant_to_stay_down => (Action::Nothing, None),
         _ if history == Some(Ended) && !has_policy => (Action::Report, history),
@@ -187,7 +163,6 @@ pub fn decide(facts: Facts) -> (Action, Option<History>) {
     }
 }
 
-/// [`decide`] for a subject that runs with a fault. One with a loss is killed, and any other gets an orderly stop.
 fn decide_on_fault(fault: Fault, facts: Facts) -> (Action, Option<History>) {
     let action = match (fault, facts.policy) {
         _ if !facts.may_end => Action::Report,
@@ -205,10 +180,8 @@ fn decide_on_fault(fault: Fault, facts: Facts) -> (Action, Option<History>) {
         // A lost lock or lost changes suggest that a partition has cut this machine off. The supervisor then usually
         // starts the successor on another machine, so this mount awaits none.
         (Fault::Loss(Harm::LostLock | Harm::LostChanges), Policy::Supervised) => None,
-        // keelfs never starts these containers itself, and its own stop or kill is no reason to await a successor. A
-        // successor is awaited only if the history says so already, as after a dead mount.
+        // keelfs never starts these containers itself, and its own stop or kill is no reason to await a successor.
         (_, Policy::Supervised | Policy::Disposable) => facts.history,
-        // Keep in mind that keelfs has ended the subject, and still has to start it.
         _ if facts.history == Some(History::Ended) => facts.history,
         _ => Some(History::Awaited),
     };

@@ -1,13 +1,7 @@
-//! Ends and starts a *subject*: a container or service that uses the mount. A subject needs a restart if it has lost a
-//! lock, if its writes were lost, or if it holds a *dead* mount, whose process has ended. This module also has the
-//! texts that `keelfs status` shows to the subject's owner.
+//! Ends and starts a subject, and has the texts that `keelfs status` shows to its owner.
 //!
-//! How a subject is restarted depends on who supervises the subject. systemd restarts a service. A plain container is
-//! stopped and started through its *engine*, Docker or Podman. A container of Swarm or Kubernetes is only killed, and
-//! its supervisor creates a successor.
-//!
-//! A *job* is a unit that is meant to run only once, and a *daemon* is a unit that is meant to keep running. A restart
-//! would repeat the work of a job, so keelfs aborts a job instead, unless a daemon requires it.
+//! systemd restarts a service. A plain container is stopped and started through its engine. A container of Swarm or
+//! Kubernetes is only killed, and its supervisor creates a successor.
 
 use super::rules::{Action, Fault, Policy, SubjectState};
 use crate::console::shell_word;
@@ -21,7 +15,7 @@ use std::time::SystemTime;
 /// Identifies a subject by something that stays the same over a restart.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SubjectKey {
-    /// A unit of systemd, by its name. This includes a container that the unit creates at each start.
+    /// This includes a container that the unit creates at each start.
     Unit(String),
     /// A container that its engine starts again, by its id.
     Container(Engine, String),
@@ -35,22 +29,16 @@ pub enum SubjectKey {
 /// A subject as one check has found it.
 pub struct Subject {
     pub key: SubjectKey,
-    /// The name for messages, such as `service backup.service`.
     pub name: String,
     pub state: SubjectState,
-    /// Who starts the subject again after it has ended.
     pub policy: Policy,
-    /// Whether keelfs may stop or kill the subject. The subject must run, and not be paused. And the owner must not
-    /// have made it *exempt*, with the label `keelfs.restart=false`. If the labels of a container are unknown because
-    /// its engine has not answered, `discovery` clears this flag.
+    /// Whether keelfs may stop or kill the subject.
     pub may_end: bool,
-    /// The processes of the subject. `None`: it has none.
     pub workload: Option<Workload>,
     /// `None`: the subject is not a container that an engine has listed.
     pub container: Option<Container>,
 }
 
-/// The result of a stop or a kill.
 pub enum EndOutcome {
     /// The subject has ended, and was not started again.
     Ended,
@@ -88,8 +76,7 @@ impl Subject {
         Subject { key, name, state, policy, may_end, workload, container }
     }
 
-    /// Stops the subject if the action is [`Action::Stop`], and kills it otherwise. A unit that keelfs may not restart,
-    /// and a container of another supervisor, are always killed.
+    /// A unit that keelfs may not restart, and a container of another supervisor, are killed whatever the action.
     pub fn end(&self, action: Action) -> ExitResult<EndOutcome> {
         match (&self.key, &self.container) {
             (SubjectKey::Unit(unit), _) if self.policy == Policy::Restart => return self.restart_unit(unit, action),
@@ -105,11 +92,9 @@ impl Subject {
         workload.kill().context(|| "cannot send SIGKILL".into())
     }
 
-    /// Has systemd restart a unit, together with the units that depend on it.
     fn restart_unit(&self, unit: &str, action: Action) -> ExitResult<EndOutcome> {
-        // Find the running dependents first, and abort the jobs among them. After a kill it could be too late: systemd
-        // then stops the units that are bound to this one, and they would no longer be found as running. The kill must
-        // happen even if this step fails, so its error is returned only afterwards.
+        // Find the running dependents first: after a kill, systemd stops the units that are bound to this one. The kill
+        // must happen even if this step fails, so its error is returned only afterwards.
         let dependents = abort_dependent_jobs(unit);
         // `try-restart` restarts only units that run. After the kill the unit may be down, so it needs `restart`.
         let verb = if action == Action::Stop {
@@ -123,7 +108,6 @@ impl Subject {
         Ok(EndOutcome::WithJobs(aborted_jobs))
     }
 
-    /// Ends a container through its engine, and starts it again at once if that is safe.
     fn end_container(&self, container: &Container, action: Action) -> ExitResult<EndOutcome> {
         let begun = SystemTime::now();
         let is_stop = action == Action::Stop;
@@ -133,20 +117,18 @@ impl Subject {
             container.kill()?;
         }
 
-        // The owner may have run `docker stop` meanwhile, and then wants the container to stay down. Docker's count of
-        // stops includes our own stop, but not our kill.
+        // Docker's count of stops includes our own stop, but not our kill.
         let own_stops = usize::from(is_stop);
         if container.stops_since(begun) > own_stops {
             return Ok(EndOutcome::ByOwner);
         }
 
-        // Other containers may be ending right now, and this container may have to wait for them: it may share a
-        // namespace of theirs, or a named volume, which stays on the dead mount until its last user has ended. Such a
-        // container is started by the next check. A container whose policy is not `Restart` is not started at all.
+        // Other containers may be ending right now, and this one may share a namespace of theirs, or a named volume,
+        // which stays on the dead mount until its last user has ended. Such a container is started by the next check.
         if container.needs_others || self.policy != Policy::Restart {
             return Ok(EndOutcome::Ended);
         }
-        // If the start fails, the container counts as only ended, and so the next check tries again.
+        // If the start fails, the next check tries again.
         Ok(container.start().map_or(EndOutcome::Ended, |()| EndOutcome::Restarted))
     }
 
@@ -158,7 +140,7 @@ impl Subject {
         }
     }
 
-    /// What is wrong with the subject, as the words that follow its name in a sentence.
+    /// The words that follow the subject's name in a sentence.
     pub fn trouble(&self) -> &'static str {
         match self.state {
             SubjectState::Faulty(Fault::Loss(harm)) => harm.describe(),
@@ -169,7 +151,6 @@ impl Subject {
         }
     }
 
-    /// The line for `keelfs status`: what is wrong, and after a semicolon what to do.
     pub fn problem(&self, action: Action) -> String {
         let is_under_way = action.starts_or_ends() || self.state == SubjectState::Changing;
         let preface = if is_under_way { "a restart is under way. If this lasts, " } else { "" };
@@ -207,16 +188,14 @@ impl Subject {
     }
 }
 
-/// The running units that a restart affects, by name.
 struct Dependents {
     aborted_jobs: Vec<String>,
     /// All others, including the restarted unit itself.
     to_restart: Vec<String>,
 }
 
-/// Aborts the running jobs that depend on this unit, because systemd would pass a restart on to them, and so repeat
-/// their work. A job that a daemon requires is restarted like the other dependents, because its abort would stop the
-/// daemon too.
+/// systemd would pass a restart on to the running jobs that depend on this unit, and so repeat their work. A job that a
+/// daemon requires is restarted all the same, because its abort would stop the daemon too.
 fn abort_dependent_jobs(name: &str) -> ExitResult<Dependents> {
     let mut aborted_jobs = Vec::new();
     let mut to_restart = Vec::new();

@@ -1,10 +1,4 @@
 //! Reaches the cluster for a mount: loads the certificate, finds the nodes, and looks up the directory to mount.
-//!
-//! Each of these steps may fail at first, as when all machines boot together. [`Retries`] decides whether another
-//! attempt follows.
-//!
-//! The *parent* is the process that has started this one, such as the helper of mount(8). It is told why there is no
-//! mount yet.
 
 use super::request::MountRequest;
 use super::retries::{FailedAttempt, Retries};
@@ -21,21 +15,19 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use uuid::Uuid;
 
-/// The time limit of one attempt to reach the cluster. Each attempt resolves the host names of the nodes again.
+/// Each attempt resolves the host names of the nodes again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Load the certificate, as soon as it is valid by this machine's clock.
+/// Waits until the certificate is valid by this machine's clock.
 pub(super) async fn wait_for_keys(
     request: &MountRequest<'_>,
     retries: &mut Retries<'_>,
     parent: &mut Parent,
 ) -> ExitResult<Option<Keys>> {
-    // `keelfs reload` sends SIGHUP, which ends a process that does not listen for it. The signal needs no further
-    // handling here, because each attempt reads the files anyway.
+    // `keelfs reload` sends SIGHUP, which must not end this process. Each attempt reads the files anyway.
     let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
     loop {
         match keelfs_client::load_keys(request.keys) {
-            // The certificate has expired, or is not valid yet. `report` fails if no further attempt may follow.
             Err(why) if why.date_error.is_some() => retries.report(why.into(), parent)?,
             loaded => return Ok(loaded?),
         }
@@ -50,16 +42,13 @@ pub async fn probe(request: &MountRequest<'_>, dir: &Path, options: &MountOption
     cluster.connect().await.map(drop).map_err(|failed| failed.why)
 }
 
-/// The cluster to mount.
 pub(super) struct Cluster<'a> {
     pub(super) request: &'a MountRequest<'a>,
     pub(super) keys: Option<Keys>,
-    /// The mount point.
     pub(super) dir: &'a Path,
     pub(super) freshness: Freshness,
 }
 
-/// What a mount shows.
 pub(super) struct MountedTree {
     pub(super) proxy: Proxy,
     pub(super) cluster: Uuid,
@@ -68,7 +57,6 @@ pub(super) struct MountedTree {
 }
 
 impl Cluster<'_> {
-    /// Wait until the cluster responds, and return its tree and the directory to mount.
     pub(super) async fn wait_until_ready(
         &self,
         mut retries: Retries<'_>,
@@ -91,12 +79,9 @@ impl Cluster<'_> {
 
     /// The tree to serve although the cluster has not responded. `None`: this mount must keep waiting.
     ///
-    /// Most mounts appear in the kernel only when the cluster has responded. But `keelfs serve --mount` starts its
-    /// mount with the flag `at_once`, and that mount appears first. Until it is served, programs wait in the kernel,
-    /// where the option `timeout=` does not apply. So it should be served even without a majority.
-    ///
-    /// Serving needs the id of the cluster, which the node has passed as an argument. It also needs the inode number of
-    /// the mounted directory. Only for the root is that number known without a lookup.
+    /// Until a mount with `at_once` is served, programs wait in the kernel, where the option `timeout=` does not apply.
+    /// So it should be served even without a majority. That needs the inode number of the mounted directory, which only
+    /// for the root is known without a lookup.
     async fn without_majority(&self) -> Option<MountedTree> {
         if !self.request.at_once || self.request.export.path != "/" {
             return None;
@@ -105,12 +90,10 @@ impl Cluster<'_> {
         Some(MountedTree { proxy: self.proxy(&remote), cluster: self.request.cluster?, root: Ino::ROOT })
     }
 
-    /// Resolves the names of the nodes.
     async fn look_up(&self) -> ExitResult<Remote> {
         let names = self.request.export.nodes.clone();
         let found = tokio::task::spawn_blocking(move || keelfs_client::look_up(&names)).await;
         let found = found.context(|| format!("cannot look up {}", self.request.export.nodes))??;
-        // The default id is nil, with which `Remote` accepts any cluster that responds.
         Remote::to(found, self.request.cluster.unwrap_or_default(), self.keys.clone(), ATTEMPT_TIMEOUT)
     }
 
@@ -118,18 +101,16 @@ impl Cluster<'_> {
         remote.proxy(&format!("mount {}", self.dir.display()))
     }
 
-    /// One attempt to reach the cluster.
     async fn connect(&self) -> Result<MountedTree, FailedAttempt> {
         let remote = self.look_up().await?;
-        // The addresses may lead to nodes of several clusters, so choose one. `pinned` would do that too, but its error
-        // does not say whether a certificate was refused for its dates, which `Retries` must know.
+        // `pinned` would choose a cluster too, but its error does not say whether a certificate was refused for its
+        // dates, which `Retries` must know.
         remote.choose_cluster().await?;
         // Keep to the cluster that responds now, even if another cluster responds at these addresses later.
         let remote = remote.pinned().await?;
         Ok(self.find_tree(remote).await?)
     }
 
-    /// Finds the directory to mount.
     async fn find_tree(&self, remote: Remote) -> ExitResult<MountedTree> {
         let Export { nodes, path } = self.request.export;
         let proxy = self.proxy(&remote);
@@ -146,7 +127,6 @@ impl Cluster<'_> {
         let find = ask::resolve(path.as_bytes());
         let found = match self.freshness {
             Freshness::Linearizable | Freshness::Confirmed => client.ask(find).await,
-            // The user has chosen stale reads, for which one node is enough.
             Freshness::Nearest => client.peek(find).await,
         };
         match found {

@@ -1,8 +1,4 @@
 //! Creates a mount in the kernel, and begins to serve it.
-//!
-//! These are separate steps because of `keelfs serve --mount`. That mount appears in the kernel before its cluster has
-//! responded, so that programs wait for it, instead of finding a directory without a mount. Between the two steps, the
-//! mount is [`Unserved`]: it exists, but nothing answers the kernel's requests.
 
 use super::cluster::MountedTree;
 use crate::error::{Context, ExitError, ExitResult};
@@ -12,8 +8,7 @@ use keelfs_fuse::{Mount, MountError, MountOptions, Namespace, Unserved};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
-/// Create the mount in the kernel, and return it with its [claim](MountedDirectory::claim). Programs that use the mount
-/// wait until it is served.
+/// Returns the mount with its [claim](MountedDirectory::claim).
 pub(super) async fn mount(
     dir: &Path,
     directory: MountedDirectory,
@@ -26,12 +21,9 @@ pub(super) async fn mount(
     let directory = if namespace.is_ours() { directory } else { directory.allowing_overlaps() };
     let mount = move || mount_and_record(&at, options, namespace).map_err(|why| ExitError::failed(why.to_string()));
     let mounted = tokio::task::spawn_blocking(move || directory.claim(mount));
-    // The outer error is that of the task, and the inner one is that of mounting.
     mounted.await.context(what)?.context(what)
 }
 
-/// Mount, and [record](dead_mounts) the mount's device in a file. If this process is killed, the mount is *dead*, and
-/// programs that still hold it get errors. The next mount uses the record to find these programs.
 fn mount_and_record(dir: &Path, options: MountOptions, namespace: Namespace) -> Result<Unserved, MountError> {
     // A missing record deserves a warning only if the next mount would restart these programs.
     let needs_record = options.restart && rustix::process::geteuid().is_root();
@@ -45,7 +37,7 @@ fn mount_and_record(dir: &Path, options: MountOptions, namespace: Namespace) -> 
     Ok(unserved)
 }
 
-/// Begin to answer the kernel's requests for the mount at `dir`, which shows the directory `path` of the tree.
+/// `path` is the directory of the tree that the mount shows.
 pub(super) async fn start_serving(unserved: Unserved, tree: &MountedTree, path: &str, dir: &Path) -> ExitResult<Mount> {
     let what = || format!("cannot mount at {}", dir.display());
     let proxy = tree.proxy.clone();

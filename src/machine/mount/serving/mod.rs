@@ -1,20 +1,14 @@
 //! The process that serves a mount: it waits for the cluster, mounts, and serves until it is unmounted.
 //!
-//! The cluster may be unreachable at first, as when all machines boot together. A mount then retries, within time
-//! limits like those of NFS. Whether the mount is visible during that wait depends on who has started it:
+//! The cluster may be unreachable at first, as when all machines boot together. Whether the mount is visible during
+//! that wait depends on who has started it:
 //!
 //! * A mount of a user or of `/etc/fstab` first waits for the cluster, and then appears in the kernel.
-//! * A mount *beside a node*, which the node starts for `keelfs serve --mount`, appears
-//!   [at once](MountRequest::at_once). Programs that use it wait in the kernel until the cluster responds, instead of
+//! * A mount *beside a node*, which the node starts for `keelfs serve --mount`, appears [at
+//!   once](MountRequest::at_once). Programs that use it wait in the kernel until the cluster responds, instead of
 //!   finding a directory without a mount.
 //!
 //! So creating the mount in the kernel and serving it are separate steps; in between, the mount is [`Unserved`].
-//!
-//! The *parent* is the process that has started this one, such as the helper of mount(8), or a node. The parent may
-//! wait for reports: why there is no mount yet, and finally that the mount exists.
-//!
-//! [`serve`] has the order of the steps. `cluster` reaches the nodes, as often as `retries` allows. `kernel` creates
-//! the mount and begins to serve it, and `ending` ends it.
 //!
 //! [`Unserved`]: keelfs_fuse::Unserved
 
@@ -46,11 +40,8 @@ use kernel::{mount, start_serving};
 use retries::{Retries, WaitLimits};
 use std::path::Path;
 
-/// Mount at `dir`, and serve until a signal arrives or a user unmounts.
-///
-/// `point` is a handle to the local directory at `dir`, which the mount will hide. With `at_once`, that directory is
-/// *closed* after the attempt to mount: it becomes inaccessible, so that programs cannot write to the local disk while
-/// nothing is mounted.
+/// Mounts at `dir`, and serves until a signal arrives or a user unmounts. With `at_once`, the local directory `point`
+/// is closed after the attempt to mount.
 pub async fn serve(
     request: &MountRequest<'_>,
     dir: &Path,
@@ -72,8 +63,6 @@ pub async fn serve(
     };
     reload_on_sighup(keys.clone()).context(|| "cannot listen for SIGHUP".into())?;
 
-    // `Keys::limit` is the scope of a scoped certificate. The scope can make the mount read-only, and the mount's paths
-    // begin at the scope's directory.
     let scope = keys.as_ref().and_then(Keys::limit);
     let forbids_writes = scope.as_ref().is_some_and(|scope| scope.read_only);
     let options = MountOptions { read_only: options.read_only || forbids_writes, ..options };
@@ -82,7 +71,6 @@ pub async fn serve(
     let directory_in =
         |cluster| MountedDirectory::new(cluster, &scope_path, &request.export.path, dir).with_options(&chosen);
 
-    // Mount and wait for the cluster, in either order.
     let cluster = Cluster { request, keys, dir, freshness: options.freshness };
     let metrics = metrics::options(&options)?;
     let restart = options.restart;
@@ -97,7 +85,7 @@ pub async fn serve(
         parent.mounted()?;
         let tree = tokio::select! {
             tree = cluster.wait_until_ready(retries, &mut parent) => tree?,
-            // The mount exists and has been reported, so a signal is now a normal end, and interrupts no attempt.
+            // The mount exists and has been reported, so a signal is now a normal end.
             () = signals.next() => return Ok(()),
             ended = unserved.ended() => return ended.context(what),
         };
@@ -123,9 +111,6 @@ pub async fn serve(
     if let Some(metrics) = metrics {
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
-    // A thread restarts the containers and services that a dead mount or a lost lock has broken. There is no such
-    // thread for a mount in another namespace, whose path means another place for this process. The thread writes its
-    // problems and restarts to `findings`, which `serve_until_end` reports to the cluster.
     let findings = restarts::spawn(mounted.path(), &tree.proxy, mounted.fences(), restart, is_in_our_namespace);
     serve_until_end(mounted, tree.proxy, &findings, signals).await
 }

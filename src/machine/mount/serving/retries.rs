@@ -1,10 +1,6 @@
 //! Decides whether a failed attempt to mount is repeated, and when.
 //!
-//! The cluster may be unreachable at first, as when all machines boot together. A mount then retries with growing
-//! pauses, within time limits like those of NFS.
-//!
-//! The *parent* is the process that has started this one, such as the helper of mount(8). It is told why there is no
-//! mount yet. This process is in the *foreground* while the parent waits, and in the *background* afterwards.
+//! This process is in the *foreground* while the parent waits, and in the *background* afterwards.
 
 use crate::error::{Exit, ExitError, ExitResult};
 use crate::mount::parent::Parent;
@@ -13,21 +9,18 @@ use keelfs_net::DateError;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The delay before the next attempt: at first, and at most.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
-/// How long mounting is tried in the foreground and in the background. These are the values of nfs(5).
+/// These are the values of nfs(5).
 const FOREGROUND_TIMEOUT: Duration = Duration::from_secs(2 * 60);
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(10_000 * 60);
 /// How long a mount may delay the boot. systemd allows 90 seconds.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long to wait for the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WaitLimits {
-    /// How long the process that started the mount waits for it.
     foreground: Duration,
-    /// How long mounting is tried. `None`: for ever, and even after errors that are not temporary.
+    /// `None`: mounting is tried for ever, and even after errors that are not temporary.
     total: Option<Duration>,
 }
 
@@ -39,21 +32,17 @@ impl WaitLimits {
     /// The limits for the mount options `bg`, `fg`, `retry=` and `_netdev`.
     pub(super) fn of(retry: &Retry) -> WaitLimits {
         let (foreground, total) = match retry.background {
-            // `bg`: the parent does not wait for retries.
             Some(true) => (Duration::ZERO, retry.time.unwrap_or(BACKGROUND_TIMEOUT)),
-            // `_netdev` alone, which marks a mount at boot: delay the boot briefly, then continue in the background.
+            // `_netdev` alone, which marks a mount at boot.
             None if retry.at_boot && retry.time.is_none() => (BOOT_TIMEOUT, BACKGROUND_TIMEOUT),
-            // `fg`, or the default: the parent waits until the last attempt.
             _ => (Duration::MAX, retry.time.unwrap_or(FOREGROUND_TIMEOUT)),
         };
         WaitLimits { foreground, total: Some(total) }
     }
 }
 
-/// Why an attempt to load the certificate or to reach the cluster has failed.
 pub(super) struct FailedAttempt {
     pub(super) why: ExitError,
-    /// Set if a certificate is not valid by the clock.
     pub(super) date_error: Option<DateError>,
 }
 
@@ -69,14 +58,11 @@ impl From<ExitError> for FailedAttempt {
     }
 }
 
-/// The attempts to mount so far. This decides whether another one follows, and when.
 pub(super) struct Retries<'a> {
     pub(super) dir: &'a Path,
     limits: WaitLimits,
     pub(super) started: Instant,
-    /// The pause before the next attempt.
     delay: Duration,
-    /// The message of the last reported failure. Empty before the first failure.
     reported: String,
 }
 
@@ -85,15 +71,11 @@ impl Retries<'_> {
         Retries { dir, limits, started: Instant::now(), delay: RETRY_DELAY_MIN, reported: String::new() }
     }
 
-    /// Handles a failed attempt. Returns the error if no attempt may follow. Otherwise logs the reason and tells the
-    /// parent, unless the previous attempt has failed for the same reason.
+    /// Returns the error if no attempt may follow.
     pub(super) fn report(&mut self, FailedAttempt { why, date_error }: FailedAttempt, parent: &Parent) -> ExitResult {
         // After a boot without a clock battery, a good certificate can seem expired or not valid yet, until the clock
-        // is set. So an error about a certificate's dates counts as temporary.
-        //
-        // There is one exception. A certificate that seems expired has usually really expired, and a user at a terminal
-        // must learn of that at once. The code assumes such a user if the mount never goes to the background, and the
-        // time limit is short.
+        // is set. But a certificate that seems expired has usually really expired, and a user at a terminal must learn
+        // of that at once.
         let is_about_clock = date_error.is_some();
         let has_expired = date_error == Some(DateError::Expired);
         let is_short_wait = self.limits.total.is_some_and(|total| total <= FOREGROUND_TIMEOUT);
@@ -116,7 +98,6 @@ impl Retries<'_> {
         Ok(())
     }
 
-    /// Wait until the next attempt is due. After the time for the foreground, the parent stops waiting.
     pub(super) async fn pause(&mut self, parent: &mut Parent) -> ExitResult {
         if self.started.elapsed() >= self.limits.foreground {
             parent.stop_waiting(&self.reported)?;

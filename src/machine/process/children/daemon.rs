@@ -1,13 +1,10 @@
 //! Finds the running processes of nodes and mounts, signals them, and waits for their end.
 //!
-//! A [`Service`] here is no unit of systemd, but says which process is wanted: for example the node with a certain data
-//! directory, or any mount. The command line of a process shows which service it provides.
-//!
-//! When a process ends, the kernel may give its pid to another process. Two rules keep signals from reaching that one:
+//! Two rules keep signals from reaching a process that has reused a pid:
 //!
 //! * Pid files are written only for users, and never read.
-//! * [`Daemon::open`] opens a *pidfd*, a descriptor that always refers to the same process, and then checks the command
-//!   line. Signals are sent through this pidfd. Only where there are no pidfds, as in some sandboxes, is the pid used.
+//! * [`Daemon::open`] opens a pidfd, and then checks the command line. Signals are sent through this pidfd. Only where
+//!   there are no pidfds, as in some sandboxes, is the pid used.
 
 use super::service::{Service, serves};
 use crate::error::{Context, ExitError, ExitResult};
@@ -23,32 +20,27 @@ use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// How often to check whether a process has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a process may take to end after SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running `keelfs` process.
 #[derive(Debug)]
 pub struct Daemon {
     pub pid: u32,
-    /// The pidfd of the process. `None`: the kernel has refused to open one.
+    /// `None`: the kernel has refused to open a pidfd.
     handle: Option<OwnedFd>,
 }
 
 impl Daemon {
-    /// The process that provides this service, if there is one.
     pub fn find(service: &Service) -> Option<Daemon> {
         proc::processes().find_map(|pid| Daemon::open(pid, service))
     }
 
-    /// All processes that provide this service.
     pub fn all(service: &Service) -> Vec<Daemon> {
         proc::processes().filter_map(|pid| Daemon::open(pid, service)).collect()
     }
 
-    /// `None`: this process does not provide the service.
     pub fn open(pid: u32, service: &Service) -> Option<Daemon> {
         if !serves(pid, service) {
             return None;
@@ -58,7 +50,6 @@ impl Daemon {
         serves(pid, service).then_some(Daemon { pid, handle })
     }
 
-    /// Send a signal. It is no error if the process has ended.
     pub fn signal(&self, signal: Signal) -> ExitResult {
         let sent = match &self.handle {
             Some(handle) => pidfd_send_signal(handle, signal),
@@ -70,7 +61,7 @@ impl Daemon {
         }
     }
 
-    /// Wait until the process has ended. Returns `false` if the deadline passes first.
+    /// Returns `false` if the deadline passes first.
     pub fn wait_ended(&self, deadline: Instant) -> bool {
         while self.runs() {
             if Instant::now() >= deadline {
@@ -81,7 +72,7 @@ impl Daemon {
         true
     }
 
-    /// Wait until the process has ended. If the runtime cannot watch the pidfd, log that and return at once.
+    /// Returns at once if the runtime cannot watch the pidfd.
     pub async fn ended(self) {
         let Some(handle) = self.handle else {
             while self.runs() {
@@ -91,21 +82,20 @@ impl Daemon {
         };
         // SAFETY: the handle is moved into the `AsyncFd`, so it stays open while it is registered.
         match unsafe { AsyncFd::register_with_interest(handle, Interest::READABLE) } {
-            // A pidfd becomes readable when its process has ended.
             Ok(handle) => drop(handle.readable().await),
             Err(why) => tracing::warn!("cannot watch process {}: {why}", self.pid),
         }
     }
 
-    /// The value of the option `name` on the command line of the process: the argument that follows `name`.
+    /// The argument that follows `name` on the command line of the process.
     pub fn option(&self, name: &str) -> Option<OsString> {
         let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok()?;
         let mut from_name = line.split(|byte| *byte == 0).skip_while(|arg| *arg != name.as_bytes());
         from_name.nth(1).map(|arg| OsStr::from_bytes(arg).to_owned())
     }
 
-    /// The mount point of a mount's process. Known only for the command line `keelfs mount --own-session NODES DIR`,
-    /// which a node, mount(8) and `--background` use.
+    /// Known only for the command line `keelfs mount --own-session NODES DIR`, which a node, mount(8) and
+    /// `--background` use.
     pub fn mount_point(&self) -> Option<PathBuf> {
         let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok()?;
         match line.split(|byte| *byte == 0).collect::<Vec<_>>()[..] {
@@ -123,18 +113,16 @@ impl Daemon {
         Path::new(installed).is_file() && fs::read(running).ok() != fs::read(installed).ok()
     }
 
-    /// Whether a signal such as SIGSTOP has stopped the process.
     pub fn is_stopped(&self) -> bool {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
         proc::field(&status, "State:") == Some("T (stopped)")
     }
 
-    /// Whether the process has not ended yet. The pidfd becomes readable when the last thread has exited, and all files
-    /// are closed. Testing for the command line in `/proc` would report the end too early: the command line vanishes
-    /// while the process still has its port and its data directory.
+    /// The pidfd becomes readable when the last thread has exited, and all files are closed. The command line in
+    /// `/proc` vanishes too early, while the process still has its port and its data directory.
     fn runs(&self) -> bool {
         let Some(handle) = &self.handle else {
-            // Without a pidfd, read the status. A process is a zombie as soon as its main thread has exited.
+            // A process is a zombie as soon as its main thread has exited.
             let Ok(status) = fs::read_to_string(format!("/proc/{}/status", self.pid)) else { return false };
             let is_zombie = proc::field(&status, "State:") == Some("Z (zombie)");
             let has_other_threads = proc::field(&status, "Threads:") != Some("1");
@@ -145,7 +133,7 @@ impl Daemon {
     }
 }
 
-/// Ask these processes to end, wait, and kill those that do not end in time. Returns the pids of the killed ones.
+/// Returns the pids of the processes that did not end in time, and were killed.
 pub fn end(processes: &[Daemon], limit: Duration) -> ExitResult<Vec<u32>> {
     for process in processes {
         process.signal(Signal::TERM)?;

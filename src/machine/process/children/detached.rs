@@ -1,7 +1,4 @@
 //! Starts a `keelfs` process that may outlive this one, and quotes the end of its log for an error message.
-//!
-//! For example, `keelfs cluster start` starts nodes and mounts, and then exits. These processes write their messages to
-//! log files. So if one fails to start, the user learns why only from the end of its log.
 
 use crate::error::{Context, ExitResult};
 use keelfs_client::KEYS_VARIABLE;
@@ -11,18 +8,15 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// A `keelfs` process to start: its arguments, and where its output goes.
 pub struct Detached<'a> {
     pub argv: Vec<&'a OsStr>,
-    /// A further environment variable, with its value.
     pub variable: Option<(&'a str, &'a OsStr)>,
     /// `None`: the same output as this process.
     pub log: Option<&'a Path>,
 }
 
 impl Detached<'_> {
-    /// Starts this program again, with these arguments. If they include `--own-session`, the child detaches itself from
-    /// the terminal.
+    /// If the arguments include `--own-session`, the child detaches itself from the terminal.
     pub fn start(&self) -> ExitResult<Child> {
         let what = || "cannot start a keelfs process".to_string();
         let mut command = Command::new(own_program().context(what)?);
@@ -47,6 +41,7 @@ impl Detached<'_> {
 /// otherwise keep the caller's descriptors for ever: the lock of flock(1), or a pipe whose reader waits for its end.
 pub fn withhold_descriptors() {
     // A sandbox may lack this call. A daemon that keeps descriptors is then better than none.
+    //
     // SAFETY: this closes no descriptor, but only sets the flag close-on-exec.
     unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
 }
@@ -55,8 +50,8 @@ fn append(log: &Path) -> std::io::Result<File> {
     OpenOptions::new().create(true).append(true).open(log)
 }
 
-/// The path of this program. If an upgrade has replaced the file since the start, the kernel appends ` (deleted)` to
-/// the path. That suffix is removed, so that the path leads to the new file.
+/// If an upgrade has replaced the file, the kernel appends ` (deleted)` to the path. Without that suffix, the path
+/// leads to the new file.
 fn own_program() -> std::io::Result<PathBuf> {
     let program = std::env::current_exe()?;
     match program.as_os_str().as_bytes().strip_suffix(b" (deleted)") {
@@ -65,7 +60,6 @@ fn own_program() -> std::io::Result<PathBuf> {
     }
 }
 
-/// Call setsid(2), so that Ctrl-C and a hangup of the terminal do not reach this process.
 pub fn detach_from_terminal() -> ExitResult {
     match rustix::process::setsid() {
         // EPERM: this process already leads a process session.
@@ -74,8 +68,7 @@ pub fn detach_from_terminal() -> ExitResult {
     }
 }
 
-/// The last lines of a log after byte `from`, indented for an error message. If the file has become shorter than
-/// `from`, the whole file counts.
+/// The last lines of a log after byte `from`. If the file has become shorter than `from`, the whole file counts.
 pub fn last_lines(log: &Path, from: u64, lines: usize) -> String {
     let Ok(bytes) = fs::read(log) else { return String::new() };
     let fresh = bytes.get(from as usize..).unwrap_or(&bytes);

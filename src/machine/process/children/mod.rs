@@ -1,9 +1,7 @@
 //! Starts, finds and ends the processes of nodes and mounts on this machine.
 //!
 //! These processes are detached from the terminal, and outlive the subcommand that has started them. So a later
-//! subcommand, such as `keelfs cluster stop`, must find them again. It searches `/proc` for their command lines.
-//!
-//! `detached` starts such a process, `service` recognizes it, and `daemon` signals it and waits for its end.
+//! subcommand, such as `keelfs cluster stop`, searches `/proc` for their command lines.
 
 mod daemon;
 mod detached;

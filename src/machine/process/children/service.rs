@@ -1,14 +1,8 @@
-//! Recognizes the process of a node or a mount by its command line in `/proc`.
+//! Recognizes the process of a node or a mount by its command line in `/proc`. A *service* here is what such a process
+//! provides, and not a unit of systemd.
 //!
-//! These processes outlive the subcommand that has started them, so a later subcommand, such as `keelfs cluster stop`,
-//! must find them again. A *service* here is what such a process provides, and not a unit of systemd.
-//!
-//! A node's process is the one that runs `keelfs serve --data` on its directory. A mount's process is the one that runs
-//! `keelfs mount` for its cluster at its path. The program must be named `keelfs…`, or be the same file as this
-//! program.
-//!
-//! In another mount namespace (a container), the same path may lead to another directory. So data directories are
-//! compared by device and inode. Paths are compared only if the other process is in our mount namespace.
+//! In another mount namespace, the same path may lead to another directory. So data directories are compared by device
+//! and inode. Paths are compared only if the other process is in our mount namespace.
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxFlags, fstat, openat, openat2, stat, statx};
 use std::ffi::OsStr;
@@ -17,20 +11,21 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
-/// What a process serves. Both paths are absolute.
+/// Both paths are absolute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Service {
     /// The node with this data directory.
     Node(PathBuf),
-    /// The mount of this cluster at this path.
-    Mount { path: PathBuf, cluster: Uuid },
+    Mount {
+        path: PathBuf,
+        cluster: Uuid,
+    },
     /// Any node in our mount namespace, even one that takes its data directory from a settings file.
     AnyNode,
     /// Any mount in our mount namespace, whoever has started it.
     AnyMount,
 }
 
-/// Whether process `pid` provides this service.
 pub(super) fn serves(pid: u32, service: &Service) -> bool {
     // Read the command line only of keelfs processes. The read waits while the process maps or unmaps memory, and an
     // unrelated process may do that for ever, if it maps a file on a mount that hangs.
@@ -41,8 +36,7 @@ pub(super) fn serves(pid: u32, service: &Service) -> bool {
     let argv: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
     match (service_of(&argv), service) {
         (Some(Service::Node(named)), Service::Node(data)) => is_same_directory(pid, &named, data),
-        // Unlike data directories, mount points are compared as paths and not by inode, because a dead mount cannot be
-        // accessed. `keelfs cluster` passes absolute paths.
+        // Mount points are compared as paths, because a dead mount cannot be accessed.
         (Some(named @ Service::Mount { .. }), wanted @ Service::Mount { .. }) => {
             named == *wanted && sees_our_mounts(pid)
         }
@@ -52,7 +46,7 @@ pub(super) fn serves(pid: u32, service: &Service) -> bool {
     }
 }
 
-/// Whether `named`, a path as process `pid` sees it, leads to our directory `data`. Either path may contain symlinks.
+/// Whether `named`, a path as process `pid` sees it, leads to our directory `data`.
 fn is_same_directory(pid: u32, named: &Path, data: &Path) -> bool {
     let identity = |stat: rustix::fs::Stat| (stat.st_dev, stat.st_ino);
     match (seen_by(pid, named).map(identity), stat(data).map(identity)) {
@@ -70,7 +64,6 @@ fn is_same_directory(pid: u32, named: &Path, data: &Path) -> bool {
     }
 }
 
-/// What is at this path for the process, starting from its root or its working directory.
 fn seen_by(pid: u32, path: &Path) -> rustix::io::Result<rustix::fs::Stat> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     if path.is_relative() {
@@ -81,10 +74,8 @@ fn seen_by(pid: u32, path: &Path) -> rustix::io::Result<rustix::fs::Stat> {
     fstat(openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?)
 }
 
-/// Whether the process is in our mount namespace.
-///
-/// Only root may look up the namespace of another user's process. If the lookup is denied, this function assumes the
-/// same namespace. A wrong assumption is harmless, because we may not send signals to such a process either.
+/// Only root may look up the mount namespace of another user's process. If the lookup is denied, it is harmless to
+/// assume the same namespace, because we may not send signals to such a process either.
 fn sees_our_mounts(pid: u32) -> bool {
     let theirs = match fs::read_link(format!("/proc/{pid}/ns/mnt")) {
         Err(why) if why.kind() == std::io::ErrorKind::PermissionDenied => return true,
@@ -93,28 +84,24 @@ fn sees_our_mounts(pid: u32) -> bool {
     theirs.is_some() && theirs == fs::read_link("/proc/self/ns/mnt").ok()
 }
 
-/// Whether the name of the process begins with `keelfs`, as it does for a renamed program such as `keelfs-2`.
 fn is_named_keelfs(pid: u32) -> bool {
     fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"keelfs"))
 }
 
-/// Whether the process runs this program file, whatever its name. Uses only attributes that the kernel has in memory:
-/// reading others would block if the file is on a mount that hangs.
 fn runs_program(pid: u32, file: &Path) -> bool {
     let Some(wanted) = cached_identity(file) else { return false };
     cached_identity(Path::new(&format!("/proc/{pid}/exe"))) == Some(wanted)
 }
 
-/// The device and the inode number of a file, from the kernel's memory.
+/// Uses only attributes that the kernel has in memory: reading others would block if the file is on a mount that hangs.
 fn cached_identity(path: &Path) -> Option<((u32, u32), u64)> {
     let stat = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
     let device = (stat.stx_dev_major, stat.stx_dev_minor);
     Some((device, stat.stx_ino))
 }
 
-/// The service that a command line provides: `keelfs serve --data DIR`, or
-/// `keelfs mount --own-session NODES DIR --cluster UUID`. Whenever keelfs starts a mount's process, it passes
-/// `--own-session`, which detaches from the terminal, and the next two arguments in this order. A mount without
+/// Recognizes `keelfs serve --data DIR` and `keelfs mount --own-session NODES DIR --cluster UUID`. Whenever keelfs
+/// starts a mount's process, it passes `--own-session` and the next two arguments in this order. A mount without
 /// `--cluster` was not started by `keelfs cluster` or `keelfs serve`.
 fn service_of(argv: &[&[u8]]) -> Option<Service> {
     let path = |arg: &[u8]| PathBuf::from(OsStr::from_bytes(arg));

@@ -1,18 +1,11 @@
-//! Finds the *subjects* of a mount, the containers and services that use it, and the state of each. The mount does that
-//! in each of its periodic *checks*, to restart the subjects that a dead mount or a lost lock has broken.
+//! Finds the subjects of a mount, and the state of each. No single source knows all subjects, so there are four steps:
 //!
-//! No single source knows all subjects, so there are four steps:
-//!
-//! 1. The kernel shows the *workloads*, the containers and services that have processes, and which mounts they see. For
-//!    example, a container is faulty if its table of mounts has the device of a dead mount.
-//! 2. The *engines*, Docker and Podman, say why their other containers do not run.
-//! 3. systemd says the same about units.
-//! 4. A subject may be known only from its *history*, what earlier checks have seen and done. The last step decides
-//!    what has become of it: for example, it was deleted, or its engine has not answered.
+//! 1. `running`: the kernel shows the workloads, and which mounts they see.
+//! 2. `stopped`: the engines say why their other containers do not run.
+//! 3. `services`: systemd says the same about units.
+//! 4. `missing` decides what has become of the subjects that are known only from their history.
 //!
 //! Nothing here sends a request to a live mount.
-//!
-//! The steps are in `running`, `stopped`, `services` and `missing`. All of them start from the facts in `known`.
 
 mod known;
 mod missing;
@@ -29,15 +22,13 @@ use crate::mount::dead_mounts::Search;
 use known::Inventory;
 
 impl Discovery<'_> {
-    /// Returns the subjects. If an engine or systemd has not answered, some may be lacking, and its error is returned
-    /// too.
+    /// If an engine or systemd has not answered, some subjects may be lacking, and its error is returned too.
     pub fn subjects(&self) -> (Vec<Subject>, Option<ExitError>) {
         // List the workloads before asking the engines, so that the engines know even a container that has just
         // started.
         let workloads = Workload::all();
         let inventory = Inventory::take();
 
-        // All workloads share one search for dead mounts, which remembers the mounts that it has found alive.
         let mut search = Search::for_devices(self.devices.clone(), self.device);
         let mut subjects = Vec::new();
         for workload in &workloads {

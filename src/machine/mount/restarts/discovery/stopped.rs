@@ -1,15 +1,5 @@
-//! Decides why a container that uses the mount does not run, from what its *engine*, Docker or Podman, says. keelfs
-//! needs the reason to choose whether to start the container. One that its user has stopped must stay down, but one
-//! that has failed for lack of its volume needs a start.
-//!
-//! Anything that keelfs may restart is a `Subject`. Its `History` is what earlier checks have seen and done.
-//!
-//! The result is a [`SubjectState`], from which the module `rules` chooses an action:
-//!
-//! * `NotStarted`: the engine's start may have failed for lack of the mount.
-//! * `Stopped`: the container has ended as after an orderly stop.
-//! * `Crashed`: it has ended in another way.
-//! * `Changing`: the engine is starting or stopping it.
+//! Decides why a container that uses the mount does not run, from what its engine says. One that its user has stopped
+//! must stay down, but one that has failed for lack of its volume needs a start.
 
 use super::known::{Discovery, key_of_container};
 use crate::host::engines::{Container, Engine};
@@ -20,11 +10,10 @@ use crate::mount::restarts::subject::{Subject, SubjectKey};
 const EXIT_CODES_OF_STOP: [i64; 4] = [0, 130, 137, 143];
 
 impl Discovery<'_> {
-    /// The subject for a container that is not among the *workloads*, the running containers and services that keelfs
-    /// has found through their cgroups. `None`: it does not use the mount, or is not one that its engine starts again.
+    /// For a container that is not among the workloads. `None`: it does not use the mount, or is not one that its
+    /// engine starts again.
     pub(super) fn not_running(&self, container: &Container) -> Option<Subject> {
         let key = key_of_container(container)?;
-        // The other kinds of key are those of containers that a unit or Swarm replaces with new ones.
         if !matches!(key, SubjectKey::Container(..)) || !self.is_user(container) {
             return None;
         }
@@ -38,16 +27,14 @@ impl Discovery<'_> {
             // A job that its restart policy repeats after each success.
             "restarting" if container.exit_code == 0 => SubjectState::Works,
             "restarting" | "stopping" | "removing" => SubjectState::Changing,
-            // keelfs has given up starting the container. That counts as a crash even after an orderly exit, because
-            // keelfs itself may have stopped the container, and not its user.
+            // This counts as a crash even after an orderly exit, because keelfs itself may have stopped the container.
             _ if history == Some(History::GivenUp) => SubjectState::Crashed,
-            // Podman records no error if its restart fails. The mount is a likely cause only if the container is
-            // awaited, which means that it ran when the mount failed.
+            // The mount is a likely cause of a missed restart only if the container ran when the mount failed.
             _ if history == Some(History::Awaited) && container.has_missed_restart => SubjectState::NotStarted,
             _ if container.may_have_lacked_volume && !container.is_stopped_by_user => SubjectState::NotStarted,
             _ if container.has_error => SubjectState::Crashed,
-            // The container ran before the boot. Docker applies the restart policies at boot, so a container that it
-            // has left down is meant to be down. Podman does not apply them, and forgets who has stopped a container.
+            // Docker applies the restart policies at boot, so a container that it has left down is meant to be down.
+            // Podman does not apply them, and forgets who has stopped a container.
             _ if ran_before_boot && container.engine == Engine::Podman => SubjectState::Crashed,
             _ if ran_before_boot => SubjectState::Stopped,
             _ if container.is_stopped_by_user || EXIT_CODES_OF_STOP.contains(&container.exit_code) => {
