@@ -1,10 +1,7 @@
 //! Queries and commands with typed results.
 //!
-//! On the wire, every query has an [`Answer`] and every command a [`Reply`]. Both are enums, but a caller knows which
-//! variant it will get. So each function here builds a query, and names the type of its answer. For example,
-//! [`attributes`] returns an `Ask<Attributes>`. The caller runs the query in that [`Ask`], and [`typed`] takes the
-//! [`Attributes`] out of the answer. So only `typed` has to handle a result of the wrong variant. [`Query`] documents
-//! the arguments of the functions.
+//! [`Answer`] and [`Reply`] are enums, but a caller knows which variant it will get. So each function here builds a
+//! [`Query`], and names the type of its answer. Only [`typed`] has to handle a result of the wrong variant.
 
 use bytes::Bytes;
 use keelfs_fs::*;
@@ -12,8 +9,8 @@ use keelfs_protocol::Failure;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
-/// The `limit` with which a mount asks for a page of a listing. All parts of a mount must use this one value, because
-/// the cache finds a page only by the exact query.
+/// The `limit` of a page of a listing. All parts of a mount must use this one value, because the cache finds a page
+/// only by the exact query.
 pub const PAGE_ENTRIES: u32 = 256;
 
 /// A query whose answer is a `T`.
@@ -28,15 +25,12 @@ pub trait Within<R>: Sized {
     fn take(result: R) -> Option<Self>;
 }
 
-/// One page of the listing of a directory.
 pub struct Page {
     pub entries: Vec<DirectoryEntry>,
-    /// The end of the whole listing, not of this page: all current entries of the directory have cookies below `end`. A
-    /// cookie is the position of an entry in the listing.
+    /// The end of the whole listing, not of this page: all current entries of the directory have cookies below `end`.
     pub end: u64,
 }
 
-/// One page of the list of files with locks.
 pub struct LockedFiles {
     pub files: Vec<LockedFile>,
     /// The list may continue after this inode. `None`: it is complete.
@@ -57,8 +51,7 @@ fn unexpected(wanted: &str) -> Failure {
     Failure::Stopped(why)
 }
 
-/// Implements [`Within`]. Each line has the pattern of a variant, the value to take from it, and the type of that
-/// value.
+/// Each line has the pattern of a variant, the value to take from it, and the type of that value.
 macro_rules! within {
     ($result:ty: $($kind:pat => $value:expr, $contained:ty;)*) => {$(
         impl Within<$result> for $contained {
@@ -99,7 +92,6 @@ within! { Reply:
     Reply::Committed { index, .. } => index, LogIndex;
 }
 
-/// Label a query with the type of its answer, which the compiler infers from the caller's return type.
 fn of<T: Within<Answer>>(query: Query) -> Ask<T> {
     Ask { query, answer: PhantomData }
 }

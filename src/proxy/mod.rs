@@ -1,14 +1,9 @@
 //! The interface of the cluster for all front ends: submit a command, run a query, read bytes.
 //!
-//! A *front end* is a mount, the library, or the gateway for a text protocol. Its [`Proxy`] stands for the replicated
-//! file system in the client's process, and has a session. For example, a mount calls [`Proxy::submit`] for a
-//! `write(2)`. The module `session` gives the command a sequence number, and the module `client` sends it until a node
-//! replies. [`Proxy::query`] and [`Proxy::read`] try the cache before they ask a node.
-//!
-//! With *write-behind*, the module `behind` may instead queue the command, and reply at once. For that, the client
-//! first *borrows* the inodes: the cluster delegates them to this client alone. Another client that needs such an inode
-//! *recalls* the delegation, and waits until the queued changes have arrived. A command that is not queued is
-//! *synchronous*: its caller waits for the cluster.
+//! A *front end* is a mount, the library, or the gateway for a text protocol. Its *proxy*, a [`Proxy`], stands for the
+//! replicated file system in the client's process, and has a session. For example, a mount calls [`Proxy::submit`] for
+//! a `write(2)`. The module `session` gives the command a sequence number, and the module `client` sends it until a
+//! node replies. With write-behind, the module `behind` may instead queue the command, and reply at once.
 //!
 //! A proxy promises:
 //!
@@ -26,6 +21,9 @@
 //! | 4 | `behind` | write-behind: changes that complete in memory, and are sent later |
 //! | 5 | `interface` | the methods of a proxy for commands, queries, reads and the cache |
 //! | 6 | `transaction` | the several commands of one transaction |
+//!
+//! Some methods return a boxed future and are `#[inline(never)]`, so that other crates do not compile these futures
+//! again.
 //!
 //! Deliberately absent: Raft and the server, errno, and everything else that only some front ends need.
 //!
@@ -56,14 +54,12 @@ use session::shared::ProxyParts;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-/// How long closing a proxy may take to end its session.
 const CLOSE_TIME: Duration = Duration::from_secs(5);
 
 /// The file system, for one front end. Clones share the session.
 #[derive(Clone)]
 pub struct Proxy {
     shared: Arc<ProxyParts>,
-    /// Set by [`Proxy::write_behind`].
     behind: Arc<OnceLock<Arc<WriteBehindClient>>>,
     lock_waits: LockWaits,
 }
@@ -84,11 +80,10 @@ impl Proxy {
         Proxy { shared, behind: Arc::default(), lock_waits: LockWaits::default() }
     }
 
-    /// This proxy's session. It is opened when first needed. If it has ended, a new one with another id is opened, and
-    /// the locks and orphans of the earlier session are lost.
+    /// This proxy's session. It is opened when first needed. If it has ended, a new one is opened, and the locks and
+    /// orphans of the earlier session are lost.
     ///
-    /// An *orphan* is a deleted file that may still be open. Before the cluster frees an orphan, it asks only the live
-    /// sessions whether they use it. So call this before opening files.
+    /// Call this before opening files: only live sessions keep orphans.
     pub async fn session(&self, deadline: Instant) -> Result<SessionId, Failure> {
         Ok(self.shared.current.session(deadline).await?.id)
     }
@@ -106,15 +101,13 @@ impl Proxy {
         Proxy::new(self.nodes(), &self.shared.current.label)
     }
 
-    /// The client through which this proxy reaches the nodes.
     pub fn nodes(&self) -> &ClusterClient {
         &self.shared.client
     }
 
     /// Count a use of an inode, so that the inode is kept while it is unlinked. Call this first, and then check that
-    /// the inode exists: from this call on, the session does not report the inode as unused, so the result of the check
-    /// stays true. `false`: nothing was counted, because the inode is an orphan that this session has already reported
-    /// as unused. Treat the inode as deleted.
+    /// the inode exists: the result of that check then stays true. `false`: this session has already reported the inode
+    /// as an unused orphan. Treat it as deleted.
     pub fn opened(&self, ino: Ino) -> bool {
         self.shared.opens.lock().opened(ino)
     }
@@ -124,17 +117,15 @@ impl Proxy {
         self.shared.opens.lock().closed(ino);
     }
 
-    /// Set the function that lists the files which programs have open. It is called when a node collects the open files
-    /// of its mounts for [`ClusterClient::open_files_at`]. Only the first function that is set counts.
+    /// Set the function that lists the open files for [`ClusterClient::open_files_at`]. Only the first call counts.
     pub fn list_open_files_with(&self, list: Box<dyn Fn() -> Vec<Ino> + Send + Sync>) {
         let _ = self.shared.open_files.set(list);
     }
 
-    /// Wait until the cluster asks about orphans that are in use here, and return them. The cluster asks about once a
-    /// second, as long as there are such orphans.
+    /// Wait until the cluster asks about orphans that are in use here, and return them. It asks about once a second.
     ///
-    /// A use need not be an open file: a mount also counts an inode that its kernel merely caches. The front end should
-    /// end such uses of the returned orphans with [`Proxy::closed`], so that the cluster can free them.
+    /// A mount also counts an inode that its kernel merely caches. The front end should end such uses with
+    /// [`Proxy::closed`], so that the cluster can free the orphans.
     pub async fn nameless(&self) -> Vec<Ino> {
         loop {
             let asked = self.shared.orphans_asked.notified();
@@ -146,8 +137,7 @@ impl Proxy {
         }
     }
 
-    /// For a lock request that waits in the cluster's queue: a handle with which its caller sleeps until the wait may
-    /// have ended.
+    /// A handle with which the caller of a waiting lock request sleeps until the wait may have ended.
     #[doc(hidden)]
     pub fn lock_waiter(&self, session: SessionId, wait: LockWait) -> LockWaiter {
         self.lock_waits.waiter(self.nodes(), session, wait)

@@ -1,15 +1,12 @@
 //! The client's side of a transaction.
 //!
-//! A transaction is one log entry, but it may write much more than the 1 MiB that fits into the *body* of an entry. So
-//! the client first uploads, or *stages*, the contents as *pieces*: files without a name, of one body each. For
-//! example, a write of 2.5 MiB becomes three `Stage` commands, and then one `Transaction` command that names the three
-//! inodes. The client keeps the pieces open until the transaction has its reply, because the cluster deletes an
-//! *orphan*, a file without a name, once nobody uses it.
+//! A transaction is one log entry, but it may write more than the 1 MiB that fits into a body. So the client first
+//! uploads, or *stages*, the contents as pieces. A write of 2.5 MiB becomes three `Stage` commands, and then one
+//! `Transaction` command. The pieces are orphans, so the client keeps them open until the transaction has its reply.
 //!
-//! The pieces also supply versions. Each file that a transaction changes needs a new version, which is a log index, and
-//! no two files may have the same version. But the transaction has only one index. So one file gets that index, and
-//! each other file gets the index of the entry that has staged some piece. If the contents have too few pieces for
-//! that, the client stages additional empty pieces, the *spares*.
+//! The pieces also supply versions. No two files may have the same version, but the transaction has only one index. So
+//! one changed file gets that index, and each other one gets the index of the entry that has staged some piece. If the
+//! contents have too few pieces for that, the client stages additional empty pieces, the *spares*.
 
 use super::Proxy;
 use super::ask::typed;
@@ -21,10 +18,8 @@ use keelfs_fs::{Attributes, Command, Credentials, Ino, Refusal, Reply, SessionId
 use keelfs_protocol::Failure;
 use std::time::{Duration, Instant};
 
-/// The most pieces that are sent at the same time.
 const PIECES_IN_FLIGHT_MAX: usize = 32;
 
-/// The session and the credentials with which the commands of a transaction are sent.
 #[derive(Clone, Copy)]
 pub struct Sender {
     pub session: SessionId,
@@ -33,7 +28,7 @@ pub struct Sender {
     pub timeout: Duration,
 }
 
-/// A guard that counts as a use of an inode, so that the inode continues to exist without a name.
+/// Counts as a use of an inode, so that the inode continues to exist without a name.
 pub struct InUse {
     proxy: Proxy,
     ino: Ino,
@@ -66,15 +61,11 @@ impl Proxy {
         contents: Vec<Bytes>,
     ) -> Result<Reply, Failure> {
         let parts_by_write: Vec<Vec<Bytes>> = contents.iter().map(split).collect();
-        // Each step with a target, a write or a rename, leaves a file that needs a new version. One such file gets the
-        // index of the transaction, and each other one needs a piece.
         let versions_needed = transaction.steps.iter().filter_map(Step::target).count().saturating_sub(1);
-        // Stage the contents, and as many empty bodies as are missing for those versions.
         let mut bodies = parts_by_write.concat();
         bodies.resize(bodies.len().max(versions_needed), Bytes::new());
         let staged = self.stage_all(sender, bodies).await?;
 
-        // Give each write its pieces. The remaining pieces are the spares.
         let mut inodes = staged.iter().map(InUse::ino);
         let mut part_counts = parts_by_write.iter().map(Vec::len);
         for step in &mut transaction.steps {
@@ -95,18 +86,14 @@ impl Proxy {
                 Err(Failure::Refused(Refusal::Raced)) if Instant::now() < retry_until => {}
                 outcome => return outcome,
             }
-            // `Raced` means that the pieces are too old to supply versions. For example, the entries 50 and 51 have
-            // staged them, and then other clients have given the files the versions 52 and 53. A version must never
-            // fall. So stage a new spare for each version that is needed. The next try can then take all those versions
-            // from the new spares, and uses the older pieces only for their contents.
+            // Other clients have given the files versions above those of the pieces, and a version must never fall. So
+            // stage a new spare for each version that is needed.
             newer_spares = self.stage_all(sender, vec![Bytes::new(); versions_needed]).await?;
             transaction.spares = newer_spares.iter().map(InUse::ino).collect();
         }
     }
 
     /// Stage a content as pieces. The pieces exist until the result is dropped.
-    ///
-    /// The future is boxed and the function is never inlined, so that other crates do not compile the future again.
     #[inline(never)]
     pub fn stage_content(&self, sender: Sender, content: &Bytes) -> BoxFuture<'_, Result<Vec<InUse>, Failure>> {
         Box::pin(self.stage_all(sender, split(content)))
@@ -116,20 +103,19 @@ impl Proxy {
         stream::iter(bodies).map(|body| self.stage(sender, body)).buffered(PIECES_IN_FLIGHT_MAX).try_collect().await
     }
 
-    /// Stage one piece, and keep it open.
     async fn stage(&self, Sender { session, credentials, timeout }: Sender, body: Bytes) -> Result<InUse, Failure> {
         let command = Command::Stage { length: body.len() as u32 };
         let deadline = Instant::now() + timeout;
         loop {
             let reply = match self.submit_within(session, credentials, command.clone(), body.clone(), deadline).await {
-                // `Unknown` would tell the caller that the transaction may have been executed. But at most a piece was
-                // staged, which no other client can see. `NoMajority` tells the caller that nothing was changed.
+                // `Unknown` would say that the transaction may have been executed. But at most a piece was staged,
+                // which no other client can see.
                 Err(Failure::Unknown) => return Err(Failure::NoMajority),
                 staged => staged?,
             };
             let Attributes { ino, .. } = typed(reply)?;
-            // A piece is an orphan from its start. Before `keep_open`, the session's background task may already have
-            // reported this orphan as unused. The cluster then deletes the piece, so the loop stages it again.
+            // The session may already have reported this orphan as unused. The cluster then deletes the piece, so the
+            // loop stages it again.
             let opened = self.keep_open(ino);
             if let Some(piece) = opened {
                 return Ok(piece);
@@ -138,7 +124,6 @@ impl Proxy {
     }
 }
 
-/// Split a content into the bodies of its pieces.
 fn split(content: &Bytes) -> Vec<Bytes> {
     content.chunks(BODY_BYTES_MAX).map(|part| content.slice_ref(part)).collect()
 }

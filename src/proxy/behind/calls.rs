@@ -1,12 +1,7 @@
 //! What the calls of a proxy share while it writes behind, and how they wait for the [sender](super::sender).
 //!
-//! With write-behind, the cluster delegates inodes to this client. Changes of these inodes complete in memory, and are
-//! put into a queue. A task, the *sender*, sends the numbered entries of that queue, and the cluster *confirms* them.
-//! If the session ends first, the queue is *given up*, and its changes are lost.
-//!
-//! The [`Borrower`] has the queue and the delegation, and the calls share it with the sender under one lock. A call that
-//! cannot go on wakes the sender, and checks again each time the sender has made progress. For example, `fsync` waits
-//! until the last queued change is confirmed.
+//! The calls share the [`Borrower`] with the sender under one lock. A call that cannot go on wakes the sender, and
+//! checks again each time the sender has made progress.
 
 use super::borrower::Borrower;
 use super::programs::Programs;
@@ -22,14 +17,13 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
-/// The options of write-behind.
 pub struct WriteBehind {
     /// How long the cluster waits for this client if it falls silent while it has a delegation.
     pub lifetime: Duration,
     /// How long closing the proxy waits for each request of the queue.
     pub close_time: Duration,
-    /// Tells whether the front end needs the version that each write gives to this file, as it does for a mapped file.
-    /// A queued change has no version yet, so the writes to such a file are not queued.
+    /// Tells whether the front end needs the version that each write gives to this file, as it does to tell which of
+    /// the kernel's pages are current. A queued change has no version yet, so the writes to such a file are not queued.
     pub needs_versions: Box<dyn Fn(Ino) -> bool + Send + Sync>,
 }
 
@@ -42,23 +36,19 @@ pub struct WriteBehindStatus {
     /// This and the following counters are totals since the proxy was opened.
     pub lost_changes: usize,
     pub recalls: u64,
-    /// How many changes were not queued, and so waited for the cluster, with the name of each reason.
+    /// How many changes were not queued, for each reason.
     pub synchronous: Vec<(&'static str, u64)>,
 }
 
-/// The write-behind of one proxy. Its methods are in this file, and in `changes`, `reads`, `sender` and `loss`.
 pub(crate) struct WriteBehindClient {
     pub(super) shared: Arc<ProxyParts>,
     pub(super) options: WriteBehind,
     pub(super) borrower: Mutex<Borrower>,
-    /// Tells which program a caller belongs to, so that only the programs with lost changes get errors. If it is not
-    /// set, all callers count as one program.
+    /// If this is not set, all callers count as one program.
     pub(crate) programs: OnceLock<Arc<dyn Programs>>,
-    /// A *shadow* has copies of the delegated inodes. A call asks the shadow which inodes it lacks for a command, and
-    /// then requests those. While there is no delegation, and so no shadow, the call asks this one, which has no
-    /// inodes.
+    /// While there is no delegation, this shadow tells which inodes a command needs.
     pub(super) empty_shadow: Shadow,
-    /// Ends the pause of the sender, for example because a call waits for it.
+    /// Ends the pause of the sender.
     pub(super) wake_sender: Notify,
     /// Tells a sender with requests in flight that the queue has enough data for a further request.
     pub(super) request_filled: Notify,
@@ -66,7 +56,6 @@ pub(crate) struct WriteBehindClient {
     pub(super) progress: Notify,
 }
 
-/// A query in flight.
 pub(super) type PendingAnswer<'a> = BoxFuture<'a, Result<Answer, Failure>>;
 
 impl WriteBehindClient {
@@ -83,14 +72,14 @@ impl WriteBehindClient {
         }
     }
 
-    /// Wait until `check` is ready. It runs at once, and again whenever the sender has made progress.
+    /// `check` runs at once, and again whenever the sender has made progress.
     pub(super) async fn wait_for<T>(
         &self,
         deadline: Instant,
         mut check: impl FnMut(&mut Borrower) -> Poll<T>,
     ) -> Result<T, Failure> {
         loop {
-            // Listen before the check, so that progress between the check and the wait is not missed.
+            // Listen before the check, so that no progress is missed.
             let progress = self.progress.notified();
             let checked = check(&mut self.borrower.lock());
             if let Poll::Ready(value) = checked {
@@ -103,13 +92,11 @@ impl WriteBehindClient {
         }
     }
 
-    /// Do not count a call's wait for the cluster as a pause of its program. The [policy](super::policy) asks for a
-    /// delegation only if changes follow each other quickly.
+    /// Do not let the [policy](super::policy) count a wait for the cluster as a pause of the program.
     pub fn exclude_wait(&self, since: Instant) {
         self.borrower.lock().policy.exclude_wait(since.elapsed(), Instant::now());
     }
 
-    /// Wait until the sender has made this condition true.
     pub(super) async fn wait_until(
         &self,
         deadline: Instant,
@@ -118,9 +105,8 @@ impl WriteBehindClient {
         self.wait_for(deadline, |borrower| if is_true(borrower) { Poll::Ready(()) } else { Poll::Pending }).await
     }
 
-    /// Wait until the cluster has the entry of the queue with this number, or the queue was given up.
+    /// Wait until the cluster has this entry, or the queue was given up.
     pub(super) async fn wait_confirmed(&self, entry: u64, deadline: Instant) -> Result<(), Failure> {
-        // When the queue is given up, all its entries count as confirmed.
         self.wait_until(deadline, |borrower| borrower.queue.confirmed >= entry).await
     }
 
@@ -133,12 +119,11 @@ impl WriteBehindClient {
     /// Wait until all completed changes are durable. Fails if the caller may have lost changes.
     pub async fn sync(&self, deadline: Instant) -> Result<(), Failure> {
         self.borrower.lock().policy.charge_for_sync(Instant::now());
-        // `SyncWithoutWait` is a deliberate bug that the tests must find: `fsync` returns before changes are durable.
         if !bugs::is_enabled(Bug::SyncWithoutWait) {
             // After a timeout the changes stay queued, so their outcome is unknown.
             self.wait_all_confirmed(deadline).await.or(Err(Failure::Unknown))?;
         }
-        // The wait also ends if the queue is given up, so check whether the caller has lost changes.
+        // The wait also ends if the queue is given up.
         self.check_not_fenced().await.map(drop)
     }
 
@@ -166,7 +151,6 @@ impl WriteBehindClient {
             }
         }
 
-        // `note_closed` says that the last changes are durable, which is not true if the loop has given them up.
         let has_lost_nothing = self.borrower.lock().lost_changes == lost_before;
         if has_lost_nothing && let Some(programs) = self.programs.get() {
             programs.note_closed();

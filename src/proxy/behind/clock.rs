@@ -1,32 +1,30 @@
 //! An estimate of the leader's wall clock, for a client with write-behind.
 //!
-//! Normally the leader's clock gives a change its time. But a queued change completes before the leader sees it, so the
-//! client must choose the time. `make` compares the times of files that different mounts have written. If one machine
-//! writes a file and then tells another machine, the other machine's next file must get a later time. As little as the
-//! travel time of that one message may lie between the two writes, so the error of the estimate must be smaller.
+//! A queued change completes before the leader sees it, so the client must choose its time. `make` compares the times
+//! of files that different mounts have written. If one machine writes a file and then tells another machine, the other
+//! machine's next file must get a later time. So the error of the estimate must be smaller than the travel time of one
+//! message.
 //!
-//! One reading of the leader's clock in a response is not enough, because it may have been taken at any moment of the
-//! commit, which takes much longer than a message. So each response has two readings, from before and after the commit,
-//! as in NTP (RFC 5905, section 8).
+//! One reading of the clock in a response is not enough, because it may have been taken at any moment of the commit,
+//! which takes much longer than a message. So each response has two readings, from before and after the commit, as in
+//! NTP (RFC 5905, section 8).
 //!
-//! For example, a request is sent at 0 ms, and its response arrives at 10 ms. The leader's clock showed 100.1 ms when
-//! it stamped the entry, and 109.9 ms when it responded. At the arrival, that clock therefore shows at least 109.9 ms,
-//! and at most 100.1 + 10 = 110.1 ms. The fastest messages give the closest bounds, so the bounds of all responses are
-//! combined.
+//! For example, a request is sent at 0 ms, and its response arrives at 10 ms. The leader's wall clock showed 100.1 ms
+//! when it stamped the entry, and 109.9 ms when it responded. At the arrival, that clock therefore shows at least 109.9
+//! ms, and at most 100.1 + 10 = 110.1 ms. The fastest messages give the closest bounds, so the bounds of all responses
+//! are combined.
 
 use keelfs_fs::Timestamp;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
-/// Two clocks are assumed to drift apart by at most the elapsed time divided by this number: 0.2 ms in each second.
+/// Two clocks are assumed to drift apart by at most 0.2 ms in each second.
 const DRIFT_PARTS: i128 = 5000;
-/// A response is assumed to travel at most this long, so an estimate from the bounds is at most this far above the
-/// lower bound. The upper bound is too high by the time that the request took to reach the leader, and that time can be
-/// long: the request may be large, or may have been sent several times.
+/// A response is assumed to travel at most this long, so an estimate is at most this far above the lower bound. The
+/// upper bound can be much too high: the request may be large, or may have been sent several times.
 const TRAVEL_NS_MAX: i128 = 1_000_000;
 
-/// Bounds for the leader's clock: at the instant `at`, it was between `earliest` and `latest`, in nanoseconds since
-/// 1970.
+/// At the instant `at`, the leader's wall clock was between `earliest` and `latest`, in nanoseconds since 1970.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderClock {
     at: Instant,
@@ -35,14 +33,13 @@ pub struct LeaderClock {
 }
 
 impl LeaderClock {
-    /// The bounds from one request. `sent` and `received` are this machine's times of the request and the response.
-    /// `stamped` and `answered` are the leader's two readings in between.
+    /// `sent` and `received` are this machine's times. `stamped` and `answered` are the leader's two readings in
+    /// between.
     pub fn measured(sent: Instant, stamped: Timestamp, answered: Timestamp, received: Instant) -> LeaderClock {
         let earliest = nanos(answered);
-        // `stamped` is later than `answered` only if the leader's clock was set back in between. `stamped` is then a
-        // reading of the old setting, so `answered` takes its place.
+        // `stamped` is later than `answered` only if the clock was set back in between.
         let latest = nanos(stamped.min(answered)) + (received - sent).as_nanos() as i128;
-        // If the leader's clock was set forward in between, `latest` may be below `earliest`, and is raised to it.
+        // If the clock was set forward in between, `latest` may be below `earliest`.
         LeaderClock { at: received, earliest, latest: latest.max(earliest) }
     }
 
@@ -55,7 +52,6 @@ impl LeaderClock {
         if earliest <= latest { LeaderClock { at: self.at, earliest, latest } } else { self }
     }
 
-    /// An estimate of the leader's clock now.
     pub fn now(&self) -> Timestamp {
         // The thread may be interrupted between the readings of the two local clocks. So the lower bound is for an
         // instant before the reading of the wall clock, and the upper bound for an instant after it.
@@ -66,7 +62,6 @@ impl LeaderClock {
         Timestamp { seconds: time.div_euclid(NANOS_PER_SECOND) as i64, nanos: time.rem_euclid(NANOS_PER_SECOND) as u32 }
     }
 
-    /// The bounds for a later instant, widened by the possible drift.
     fn advanced_to(self, at: Instant) -> LeaderClock {
         let elapsed = at.saturating_duration_since(self.at).as_nanos() as i128;
         let drift = elapsed / DRIFT_PARTS;
@@ -74,8 +69,7 @@ impl LeaderClock {
     }
 }
 
-/// Choose a time between the bounds. If this machine's `own` clock is within them, it is assumed to be synchronized
-/// with the leader's, and is chosen. Otherwise choose the middle, but at most `TRAVEL_NS_MAX` above `earliest`.
+/// If this machine's `own` clock is within the bounds, it is assumed to be synchronized with the leader's.
 fn estimate(earliest: i128, latest: i128, own: i128) -> i128 {
     if (earliest..=latest).contains(&own) {
         return own;
@@ -97,7 +91,7 @@ mod tests {
     #[test]
     fn neither_slow_commits_nor_a_wrong_clock_of_the_mount_shift_the_time() {
         let start = Instant::now();
-        // The four times of a request in microseconds, and how many seconds the leader's clock shows at the start.
+        // The four times of a request in microseconds, and how many seconds the leader's wall clock shows at the start.
         let measured = |[sent, stamped, answered, received]: [u64; 4], seconds| {
             let here = |us| start + Duration::from_micros(us);
             let there = |us: u64| Timestamp { seconds, nanos: 0 }.after(us * 1000);

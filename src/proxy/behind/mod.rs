@@ -1,19 +1,16 @@
 //! Write-behind: a client that makes many changes completes them in memory, and sends them to the cluster later.
 //!
-//! That is safe only for inodes that nobody else can see or change meanwhile. So the client first *borrows* the inodes,
-//! by a log entry that is called a *grant*. The borrowed inodes are the client's *delegation*. For example, `tar`
-//! unpacks many files into a directory:
+//! That is safe only for inodes that nobody else can see or change meanwhile, so the client first borrows them. For
+//! example, `tar` unpacks many files into a directory:
 //!
 //! 1. The first few commands are *synchronous*: each waits for the cluster. Then [`policy`] decides that borrowing
 //!    pays, and the client asks for a grant of the directory.
-//! 2. The response brings a copy of the directory's inode into the [`Shadow`](keelfs_fs::Shadow), a small state machine
-//!    in the client. Each further command runs on the shadow, is appended to the [`queue`], and returns at once
-//!    ([`changes`]). Queries about borrowed inodes go to the shadow too ([`reads`]).
+//! 2. The response brings a copy of the directory's inode into the [`Shadow`](keelfs_fs::Shadow). Each further command
+//!    runs on the shadow, is appended to the [`queue`], and returns at once ([`changes`]). Queries about borrowed
+//!    inodes go to the shadow too ([`reads`]).
 //! 3. A task, the [`sender`], sends the queue in order, and the cluster *confirms* its entries.
-//! 4. Another client lists the directory. Its node *recalls* the delegation, and waits. The sender sends the rest of
-//!    the queue, and then the *return*, which gives all inodes back ([`borrower`]).
-//!
-//! What a call of a program waits for depends on whether it needs the queued changes to be in the cluster:
+//! 4. Another client lists the directory. Its node recalls the delegation, and waits. The sender sends the rest of the
+//!    queue, and then the return ([`borrower`]).
 //!
 //! | a call | waits for |
 //! |---|---|
@@ -46,7 +43,6 @@ pub use programs::Programs;
 use crate::session::shared::ProxyParts;
 use std::sync::Arc;
 
-/// Begin to write behind for this proxy, and start the sender.
 pub(crate) fn start(shared: Arc<ProxyParts>, options: WriteBehind) -> Arc<WriteBehindClient> {
     let behind = Arc::new(WriteBehindClient::new(shared, options));
     tokio::spawn(sender::run(Arc::downgrade(&behind)));

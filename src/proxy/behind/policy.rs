@@ -1,21 +1,14 @@
-//! Decides when write-behind is worthwhile for a client, and for which inodes. This affects only the speed, not the
-//! results.
-//!
-//! Normally a change is *synchronous*: it waits for the cluster. With write-behind, the client queues the change
-//! instead. For that, the client must first *borrow* the inodes: a log entry, the *grant*, delegates them to it. If
-//! another client needs a borrowed inode, it *recalls* the delegation, and waits until the queue is sent and the inodes
-//! are returned.
+//! Decides when write-behind is worthwhile for a client, and for which inodes. This affects only the speed.
 //!
 //! A grant costs a round of replication, makes other clients wait, and puts the queued changes at risk of a loss. So a
 //! client borrows only if it is likely to gain:
 //!
 //! * The client is *busy*: it makes changes in quick succession. Each change earns 50 ms of *credit*, the time between
 //!   two changes uses credit up, and enough credit makes the client busy. For example, a logger that writes every 20 ms
-//!   gains 30 ms with each line, and is soon busy. A logger that writes every 200 ms never is.
+//!   gains 30 ms with each line, and is soon busy.
 //! * Its last few changes in a row, the *streak*, could all have been queued.
 //!
-//! A short [burst](super::bursts) of changes needs neither, if a grant would have saved time in the previous burst at
-//! the same inode.
+//! A [burst](super::bursts) that is expected to pay needs neither.
 //!
 //! In both cases, the client gives way to other clients:
 //!
@@ -28,32 +21,25 @@ use keelfs_fs::{Cause, DirectoryEntry, FileKind, Ino};
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// A client borrows only after so many changes in a row that could have been queued. These four changes were
-/// synchronous, and took one round of replication each. So if the grant turns out to be useless, it has only added a
-/// fifth round to four.
+/// If the grant turns out to be useless, it has only added a fifth round of replication to the four of these changes.
 const STREAK: u32 = 4;
-/// The credit that each change earns. So a client with twenty changes a second, or fewer, never becomes busy.
+/// A client with twenty changes a second, or fewer, never becomes busy.
 const CHANGE_CREDIT: Duration = Duration::from_millis(50);
-/// The credit that a sync after a change costs. A sync waits as a synchronous change would, so a program that syncs
-/// every change gains nothing from a grant. A program that syncs every second change does gain. So the cost is more
-/// than the credit of one change, and less than that of two.
+/// A program that syncs every change gains nothing from a grant, but one that syncs every second change does. So a sync
+/// costs more than the credit of one change, and less than that of two.
 const SYNC_COST: Duration = Duration::from_millis(70);
-/// With this credit a client is busy.
 const BUSY_CREDIT: Duration = Duration::from_millis(160);
 /// A client is idle when it has not been busy for this time.
 pub const IDLE_TIME: Duration = Duration::from_millis(500);
-/// The highest credit. So a gap of `IDLE_TIME` between two changes uses up any credit.
+/// A gap of `IDLE_TIME` between two changes uses up any credit.
 const CREDIT_MAX: Duration = IDLE_TIME;
-/// The length of an inode's first pause. A pause that begins within `PAUSE_MAX` after the previous one has ended is
-/// twice as long as that one, up to `PAUSE_MAX`.
+/// The length of an inode's first pause. It doubles if the next pause begins within `PAUSE_MAX` after its end.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The shortest suspension after a recall. The recalling client may have to wait for the delegations of further clients
 /// too, and this client must not borrow the inodes again meanwhile.
 const YIELD_TIME: Duration = Duration::from_millis(100);
-/// The most paused inodes that are remembered.
 const PAUSES_MAX: usize = 16_384;
-/// The most pages of listings that are remembered.
 const PAGES_MAX: usize = 1024;
 
 /// Why a change is synchronous.
@@ -89,7 +75,6 @@ impl Reason {
     }
 }
 
-/// Whether to ask for a grant of the inodes that a change needs.
 #[derive(PartialEq, Eq)]
 pub enum Decision {
     Borrow,
@@ -106,11 +91,9 @@ pub enum Conflict {
     WholeSubtree,
 }
 
-/// What a client remembers in order to decide about grants.
 #[derive(Default)]
 pub struct Policy {
     pub bursts: Bursts,
-    /// How many changes in a row could have been queued, up to `STREAK`.
     streak: u32,
     credit: Duration,
     /// The time of the last change, moved forward by the waits for the cluster since then.
@@ -122,24 +105,21 @@ pub struct Policy {
     pauses: HashMap<Ino, Pause>,
     /// The latest suspension, which may have ended.
     suspension: Option<Suspension>,
-    /// The pages of directory listings that programs have read, the newest first. See [`Policy::listed_with`].
+    /// The pages of listings that programs have read, the newest first.
     pages: VecDeque<ListedPage>,
 }
 
-/// A time during which one inode is not borrowed.
 struct Pause {
     end: Instant,
     length: Duration,
 }
 
-/// A time during which nothing is borrowed.
 struct Suspension {
     start: Instant,
     length: Duration,
     reason: Reason,
 }
 
-/// One page of the listing of a directory.
 struct ListedPage {
     listed: Instant,
     /// The entries that are not directories, and at the end the listed directory itself.
@@ -154,12 +134,11 @@ impl ListedPage {
 }
 
 impl Policy {
-    /// Whether the client has no use for a delegation: it was not busy lately, and expects no gain from a burst.
+    /// Whether the client has no use for a delegation.
     pub fn is_idle(&self, now: Instant) -> bool {
         self.last_busy.is_none_or(|last| now > last + IDLE_TIME) && self.bursts.expected(now).is_none()
     }
 
-    /// Count a change that was queued. It lengthens the streak, and earns credit.
     pub(crate) fn count_queued_change(&mut self, now: Instant) {
         let gap = self.gap_since_last_change(now);
         let streak_before = if gap > IDLE_TIME { 0 } else { self.streak };
@@ -168,14 +147,12 @@ impl Policy {
         self.earn_credit(now);
     }
 
-    /// Count a change that was not queued. It earns credit too, but ends the streak unless it could have been queued.
     pub(crate) fn count_synchronous_change(&mut self, reason: Reason, now: Instant) {
         let could_be_queued = reason == Reason::Idle;
         if could_be_queued {
             self.count_queued_change(now);
         } else {
             self.reset_streak();
-            // This change waits in spite of any grant. That *spoils* the burst: it does not count as saving time.
             self.bursts.spoil(now);
             self.earn_credit(now);
         }
@@ -185,7 +162,6 @@ impl Policy {
         self.last_active.map_or(Duration::MAX, |last| now.saturating_duration_since(last))
     }
 
-    /// Add the credit for one change, after the gap before that change has used credit up.
     fn earn_credit(&mut self, now: Instant) {
         let left = self.credit.saturating_sub(self.gap_since_last_change(now));
         self.credit = CREDIT_MAX.min(left + CHANGE_CREDIT);
@@ -196,7 +172,6 @@ impl Policy {
         }
     }
 
-    /// Subtract credit for an `fsync` or a similar call, which waits for the cluster in spite of any grant.
     pub(crate) fn charge_for_sync(&mut self, now: Instant) {
         self.bursts.spoil(now);
         if self.has_changed_since_sync {
@@ -217,15 +192,13 @@ impl Policy {
         self.streak = 0;
     }
 
-    /// Let the latest suspension begin again, with its whole length. This is for the end of a recalled delegation,
-    /// because the other client can go on only then.
     pub(crate) fn restart_suspension(&mut self, now: Instant) {
         if let Some(suspension) = &mut self.suspension {
             suspension.start = now;
         }
     }
 
-    /// Decide about a grant of these inodes, which a change needs. If the client is idle, this may begin a burst.
+    /// If the client is idle, this may begin a burst.
     pub(crate) fn decide_grant(&mut self, inodes: &[Ino], now: Instant) -> Decision {
         if let Some(suspension) = &self.suspension
             && now < suspension.start + suspension.length
@@ -244,10 +217,9 @@ impl Policy {
         Decision::Borrow
     }
 
-    /// A client that is idle, or whose streak is too short, borrows only for a burst that is expected to save time.
     fn decide_by_burst(&mut self, inodes: &[Ino], now: Instant) -> Decision {
         for ino in inodes {
-            // `begin` does nothing during a burst, so at most the first inode begins one.
+            // At most the first inode begins a burst.
             self.bursts.begin(*ino, now);
             self.bursts.add_used_inode(*ino, now);
         }
@@ -258,9 +230,9 @@ impl Policy {
         self.pauses.get(&ino).is_some_and(|pause| now < pause.end)
     }
 
-    /// Do not borrow this inode for a while, because another client uses it. Returns the length of the pause.
+    /// Returns the length of the pause.
     pub fn pause(&mut self, ino: Ino, now: Instant) -> Duration {
-        // Bound the memory. Forgetting all pauses costs only speed: the client may borrow an inode too early.
+        // Forgetting all pauses costs only speed.
         if self.pauses.len() >= PAUSES_MAX {
             self.pauses.clear();
         }
@@ -272,7 +244,6 @@ impl Policy {
         length
     }
 
-    /// Suspend borrowing after a recall, and pause the inode that the other client needs, if the cause names one.
     pub(crate) fn suspend(&mut self, cause: Cause, conflict: Conflict, now: Instant) {
         self.bursts.spoil(now);
         let (length, reason) = match cause {
@@ -290,17 +261,15 @@ impl Policy {
         self.suspension = Some(Suspension { start: now, length, reason });
     }
 
-    /// Remember a page of a listing, for [`Policy::listed_with`].
     pub(crate) fn remember_page(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
         let files = entries.iter().map(|entry| entry.attributes).filter(|found| found.kind != FileKind::Directory);
-        // One grant asks for at most `GRANT_INODES_MAX` inodes, so no more files are remembered.
         let inodes = files.map(|found| found.ino).take(GRANT_INODES_MAX).chain([directory]).collect();
         self.pages.push_front(ListedPage { listed: now, inodes });
         self.pages.truncate(PAGES_MAX);
     }
 
     /// The files that were recently listed together with this file, and their directory: `rm -r` and `chown -R` change
-    /// them next. The list is empty if one of them is paused. A listing counts as recent for `PAUSE_MAX`.
+    /// them next.
     pub(crate) fn listed_with(&self, ino: Ino, now: Instant) -> &[Ino] {
         let mut recent = self.pages.iter().take_while(|page| now < page.listed + PAUSE_MAX);
         let Some(page) = recent.find(|page| page.has_file(ino)) else { return &[] };

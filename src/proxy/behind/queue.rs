@@ -1,15 +1,11 @@
-//! The queue of *write-behind*, with which a client reports a change as done, and sends it to the cluster later. The
-//! queue has the entries that the cluster has not confirmed yet.
+//! The queue: the entries that the cluster has not confirmed yet.
 //!
-//! An entry becomes one log entry, and is one of three things: a *grant*, which asks the cluster to delegate inodes to
-//! this client; a list of changes to such inodes; or the *return*, which gives the inodes back. A request carries one
-//! or more entries, a [`Batch`].
+//! An entry becomes one log entry, and is a grant, a list of changes, or the return. A request carries one or more
+//! entries, a [`Batch`].
 //!
-//! For example, a program creates a file, writes to it twice, and then writes to a second file. The first three changes
-//! share an entry, and the two writes even become one if they are adjacent. The last write begins a new entry, because
-//! an entry may write only one file. The reason is that a written file gets the index of the log entry as its version.
-//! If two files had the same version, and one were renamed over the other, a compare-and-swap on that name would miss
-//! the change.
+//! An entry may write only one file, because a written file gets the index of the log entry as its version. If two
+//! files had the same version, and one were renamed over the other, a compare-and-swap on that name would miss the
+//! change.
 //!
 //! Invariants:
 //!
@@ -27,11 +23,9 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-/// The most entries in one request.
 const BATCH_ENTRIES_MAX: usize = 256;
-/// The most bytes of encoded commands in one entry, and also in one request. A node accepts at most `COMMAND_BYTES_MAX`
-/// for the whole encoded request, so a quarter is left for its other contents, such as grants. The data of the commands
-/// has a separate limit, `BODY_BYTES_MAX`.
+/// The most bytes of encoded commands in one entry, and also in one request. A quarter of the node's limit is left for
+/// the rest of the request, such as grants.
 const HEADER_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4 * 3;
 /// The bytes that an encoded change needs in addition to its command.
 const CHANGE_BYTES: usize = 64;
@@ -68,15 +62,14 @@ pub struct Queue {
     rate: usize,
 }
 
-/// The bytes of a file that a change may alter. Only a change that may give the file a new version has such a record.
+/// The bytes of a file that a change may alter.
 pub struct AlteredBytes {
     file: Ino,
     bytes: Range<u64>,
 }
 
 impl AlteredBytes {
-    /// `reply` is what the client's in-memory state has replied to the command. For an append, only the new size in
-    /// that reply tells the offset. Any command but a write or an append may alter the whole file.
+    /// For an append, only the new size in the shadow's `reply` tells the offset.
     pub fn new(file: Ino, command: &Command, reply: &Reply) -> AlteredBytes {
         let bytes = match (command, reply) {
             (Command::Write { offset, length, .. }, _) => *offset..offset + u64::from(*length),
@@ -87,7 +80,6 @@ impl AlteredBytes {
     }
 }
 
-/// The entries of one request.
 #[derive(Default)]
 pub struct Batch {
     pub entries: Vec<Queued>,
@@ -97,7 +89,6 @@ pub struct Batch {
 /// The data and the sizes of the changes in one entry, or in one request.
 #[derive(Default)]
 pub struct Payload {
-    /// The data of each change.
     pub bodies: Vec<Bytes>,
     /// What the changes touch. The cache treats that as outdated until they are confirmed.
     pub touched: Vec<Touch>,
@@ -119,14 +110,12 @@ impl Payload {
         self.header_bytes += more.header_bytes;
     }
 
-    /// Whether this payload stays within the limits of an entry or a request if `more` is added.
     fn has_room_for(&self, more: &Payload) -> bool {
         self.body_bytes + more.body_bytes <= BODY_BYTES_MAX && self.header_bytes + more.header_bytes <= HEADER_BYTES_MAX
     }
 }
 
 impl Queue {
-    /// Whether all entries are confirmed.
     pub fn is_empty(&self) -> bool {
         self.confirmed == self.last
     }
@@ -135,16 +124,15 @@ impl Queue {
         !self.unsent.is_empty()
     }
 
-    /// Whether another change may be queued. Another client that needs a delegated inode waits until the whole queue is
-    /// sent. So the queue holds only what can be sent in about a second, even on a slow network.
+    /// A recalling client waits until the whole queue is sent. So the queue holds only what can be sent in about a
+    /// second, even on a slow network.
     pub fn has_space(&self) -> bool {
-        // The next change may be as large as a whole command with its body, and must still fit below `QUEUE_BYTES_MAX`.
+        // The next change may be as large as a whole command with its body.
         let bytes_max = QUEUE_BYTES_MAX - BODY_BYTES_MAX - COMMAND_BYTES_MAX;
         let bytes_of_one_second = self.rate.clamp(RATE_MIN, bytes_max);
         self.changes < QUEUE_CHANGES_MAX && self.bytes <= bytes_of_one_second
     }
 
-    /// Whether the unconfirmed changes have enough bytes for a whole request.
     pub(crate) fn fills_request(&self) -> bool {
         self.bytes >= BODY_BYTES_MAX
     }
@@ -155,8 +143,6 @@ impl Queue {
         is_link_fast && self.has_data_of_large_file()
     }
 
-    /// Whether the next entry fills at least half of a request, and all unsent entries together fill a whole one, with
-    /// no grant or return among them.
     fn has_data_of_large_file(&self) -> bool {
         let is_next_large = self.unsent.front().is_some_and(|(_, payload)| payload.body_bytes >= BODY_BYTES_MAX / 2);
         if !is_next_large {
@@ -170,38 +156,32 @@ impl Queue {
         self.unsent.iter().map(|(_, payload)| payload.body_bytes).sum()
     }
 
-    /// Whether an unconfirmed change modifies the tree. Locks and closes do not count.
+    /// Locks and closes do not count.
     pub(crate) fn changes_files(&self) -> bool {
         !self.changed.is_empty()
     }
 
-    /// The inodes with unconfirmed changes.
     pub(crate) fn changed_inodes(&self) -> Vec<Ino> {
         self.changed.keys().copied().collect()
     }
 
-    /// The number of the last unconfirmed entry that changes this inode.
     pub(crate) fn last_entry_changing(&self, ino: Ino) -> Option<u64> {
         self.changed.get(&ino).copied()
     }
 
-    /// Whether an unconfirmed change may alter any of these bytes.
     pub(crate) fn alters(&self, range: FileRange) -> bool {
-        // `ReadPassesWrite` is a deliberate bug that the tests must find: only the first byte of a read is checked.
         let end = if bugs::is_enabled(Bug::ReadPassesWrite) { range.offset + 1 } else { range.end() };
         let mut of_file = self.altered.iter().filter(|(_, altered)| altered.file == range.ino);
         of_file.any(|(_, AlteredBytes { bytes, .. })| bytes.start < end && range.offset < bytes.end)
     }
 
-    /// Append a new entry.
     pub fn push(&mut self, step: QueuedStep) {
         self.last += 1;
         self.versioned_file = None;
         self.unsent.push_back((Queued { number: self.last, step }, Payload::default()));
     }
 
-    /// Append a change to the last entry, or to a new entry if the last one cannot take it. `altered` is `None` if the
-    /// change gives no file a new version.
+    /// `altered` is `None` if the change gives no file a new version.
     pub(crate) fn push_change(
         &mut self,
         change: Change,
@@ -219,7 +199,6 @@ impl Queue {
         self.append_to_last_entry(change, more);
     }
 
-    /// Record what a change in the last entry modifies, so that reads of that can wait for the entry, and count it.
     fn record_in_summary(&mut self, change: &Change, payload: &Payload, altered: Option<AlteredBytes>) {
         let versioned_file = altered.as_ref().map(|altered| altered.file);
         let created_inode = change.made;
@@ -239,7 +218,7 @@ impl Queue {
         self.bytes += payload.bytes();
     }
 
-    /// Append a change to the last entry, which must be an unsent list of changes.
+    /// The last entry must be an unsent list of changes.
     fn append_to_last_entry(&mut self, change: Change, more: Payload) {
         let Some((Queued { step: QueuedStep::Changes(changes), .. }, payload)) = self.unsent.back_mut() else { return };
         payload.add(more);
@@ -249,7 +228,7 @@ impl Queue {
         }
     }
 
-    /// Whether the last entry is unsent, and can take a change with this payload that gives `file` a new version.
+    /// The change gives `file` a new version.
     fn last_entry_can_take(&self, more: &Payload, file: Option<Ino>) -> bool {
         let Some((Queued { step: QueuedStep::Changes(changes), .. }, payload)) = self.unsent.back() else {
             return false;
@@ -271,10 +250,10 @@ impl Queue {
         batch
     }
 
-    /// Record that the cluster has confirmed the entries up to the number `through`. `payload` is that of their
-    /// request, which `took` this long.
+    /// The cluster has confirmed the entries up to `through`. `payload` is that of their request, which `took` this
+    /// long.
     pub fn confirm(&mut self, through: u64, payload: &Payload, took: Duration) {
-        // Bytes a second. The added millisecond avoids a division by zero.
+        // The added millisecond avoids a division by zero.
         let rate = payload.bytes() * 1000 / (took.as_millis() as usize + 1);
         self.rate = if took < SLOW_TIME { self.rate.max(rate) } else { rate };
 
@@ -296,9 +275,8 @@ impl Queue {
     }
 }
 
-/// Extend the write `last` by the write `next`, if `next` has data, continues `last`, and has the same credentials. The
-/// merged write has the time of `next`. Returns whether the two were merged. Merging saves memory on all nodes, because
-/// each write makes an extent.
+/// Extend the write `last` by the write `next` if possible, and return whether that was done. Merging saves memory on
+/// all nodes, because each write makes an extent.
 fn merge_writes(last: &mut Change, next: &Change) -> bool {
     if last.credentials != next.credentials || next.command.body_length() == 0 {
         return false;

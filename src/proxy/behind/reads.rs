@@ -1,18 +1,9 @@
 //! How a client reads its own queued changes.
 //!
-//! With write-behind, a client *borrows* inodes: the cluster gives it a *delegation*, the sole right to change them for
-//! a time. The client queues its changes for the cluster, and applies them at once to the *shadow*, a state in memory
-//! with copies of these inodes. [`Borrower`] has the shadow and the queue.
-//!
-//! The cluster lacks the queued changes, but a program must see them. For example, a program has appended to a borrowed
-//! file. `stat` gets the new size from the shadow at once. The shadow has no contents, so a `read` of the new bytes
-//! first waits until the cluster has confirmed the append.
-//!
-//! So the shadow answers the queries that it can. Any other query goes to the cluster, once the cluster has the queued
-//! changes on which the answer depends.
-//!
-//! The shadow answers only while its delegation is *usable*: until the delegation runs out, or the client begins to
-//! return the inodes. Afterwards, other clients may have changed the inodes.
+//! The shadow answers the queries that it can. Any other query goes to the cluster, once the cluster has the queued
+//! changes on which the answer depends. For example, a program has appended to a borrowed file. `stat` gets the new
+//! size from the shadow at once. The shadow has no contents, so a `read` of the new bytes first waits until the cluster
+//! has confirmed the append.
 //!
 //! The shadow does not know all names of a borrowed directory. So when the cluster says that a name does not exist
 //! there, the shadow remembers that, and can then create the name without another lookup.
@@ -27,11 +18,10 @@ use std::time::Instant;
 
 /// Who answers a query.
 enum Source {
-    /// The shadow, with this answer.
     Shadow(Result<Answer, Refusal>),
     Cluster {
-        /// For a lookup in a borrowed directory: the id of the delegation that holds the directory. A comparison after
-        /// the lookup tells whether the directory has stayed borrowed.
+        /// For a lookup in a borrowed directory: the id of the delegation, to tell later whether the directory has
+        /// stayed borrowed.
         parent_delegation: Option<LogIndex>,
     },
 }
@@ -57,7 +47,6 @@ impl WriteBehindClient {
         }
         let answer = from_cache()?;
         match &answer {
-            // Future changes must get later times than those that the program sees here.
             Ok(Answer::Attributes(found)) => borrower.advance_seen_time(found),
             // `borrower` has been locked since before the cache was asked, so the delegation cannot have changed.
             Err(Refusal::NoSuchName) => remember_missing_name(&mut borrower, query),
@@ -66,9 +55,6 @@ impl WriteBehindClient {
         Some(answer)
     }
 
-    /// Block the cache's invalidations while a mount gives the attributes of this inode to the kernel. Otherwise an
-    /// invalidation could reach the kernel first, and the kernel would then cache outdated attributes.
-    ///
     /// For a borrowed inode, the guard also has the attributes from the shadow. `None`: the kernel must not cache the
     /// attributes.
     pub fn hold_attributes(&self, ino: Ino) -> Option<CacheGuard<'_>> {
@@ -90,9 +76,8 @@ impl WriteBehindClient {
         deadline: Instant,
     ) -> Result<Answer, Failure> {
         match (self.query_once(&query, &cluster, deadline).await?, &query) {
-            // A `Parent` query waits only for the queued changes of the child, so the parent's attributes in its answer
-            // may be stale. Ask for them again by the parent's inode number. That number is right, because the move of
-            // a directory is never queued.
+            // A `Parent` query waits only for the queued changes of the child, so the parent's attributes may be stale.
+            // Its inode number is right, because the move of a directory is never queued.
             (Answer::Attributes(parent), Query::Parent { .. }) => {
                 self.query_once(&Query::Attributes { ino: parent.ino }, &cluster, deadline).await
             }
@@ -100,7 +85,6 @@ impl WriteBehindClient {
         }
     }
 
-    /// Ask the shadow. If it has no answer, wait until the cluster has the changes that matter, and ask the cluster.
     async fn query_once<'a>(
         &self,
         query: &Query,
@@ -132,33 +116,29 @@ impl WriteBehindClient {
         answer
     }
 
-    /// Whether the file has queued changes, but a read need not wait for them, because none of them alters these bytes.
-    /// A change that is queued after this check is concurrent with the read, and so need not be visible.
+    /// Whether the file has queued changes, but none of them alters these bytes. A change that is queued after this
+    /// check is concurrent with the read, and so need not be visible.
     pub fn may_pass_queue(&self, range: FileRange) -> bool {
         let queue = &self.borrower.lock().queue;
         // Two kinds of reads must wait even if `alters` finds no change of their bytes:
         //
-        // * An empty read. It overlaps no change, not even the creation of its file. If that creation is still queued,
-        //   the cluster does not know the file.
-        // * A read that is too long for one response. All its parts must come from one version of the file, so it would
-        //   begin again whenever the cluster applies a queued change of the file.
+        // * An empty read. It overlaps no change, not even the queued creation of its file.
+        // * A read that is too long for one response. It would begin again whenever the cluster applies a queued change
+        //   of the file.
         let has_usual_length = (1..=READ_BYTES_MAX).contains(&range.length);
         let has_queued_changes = queue.last_entry_changing(range.ino).is_some();
         has_usual_length && has_queued_changes && !queue.alters(range)
     }
 
-    /// Wait until the cluster has the queued changes of this inode.
     pub async fn wait_for_changes_of(&self, ino: Ino, deadline: Instant) -> Result<(), Failure> {
         let Some(entry) = self.borrower.lock().queue.last_entry_changing(ino) else { return Ok(()) };
         self.wait_confirmed(entry, deadline).await
     }
 
-    /// A program has got these attributes. Make sure that the times of future changes are later than the times in them.
     pub fn advance_seen_time(&self, inode: &Attributes) {
         self.borrower.lock().advance_seen_time(inode);
     }
 
-    /// Remember the entries that a program has listed. That helps to predict which inodes to borrow.
     pub fn remember_listing(&self, directory: Ino, entries: &[DirectoryEntry]) {
         let now = Instant::now();
         let mut borrower = self.borrower.lock();
@@ -167,8 +147,8 @@ impl WriteBehindClient {
     }
 }
 
-/// Who answers this query. `Pending` if the shadow has an answer, but its delegation is no longer usable: the query
-/// goes to the cluster when the inodes are returned.
+/// `Pending` if the shadow has an answer, but its delegation is no longer usable: the query goes to the cluster when
+/// the inodes are returned.
 fn source(borrower: &Borrower, query: &Query) -> Poll<Source> {
     if let Some(delegation) = &borrower.delegation
         && let Some(answer) = delegation.shadow.answer(query)
@@ -178,7 +158,6 @@ fn source(borrower: &Borrower, query: &Query) -> Poll<Source> {
     Poll::Ready(Source::Cluster { parent_delegation: delegation_of_parent(borrower, query) })
 }
 
-/// For a lookup: the id of the usable delegation that holds its directory, if any.
 fn delegation_of_parent(borrower: &Borrower, query: &Query) -> Option<LogIndex> {
     let Query::Lookup { parent, .. } = query else { return None };
     borrower.usable_for(*parent)
@@ -191,8 +170,8 @@ fn needed_changes(query: &Query) -> NeededChanges {
         // A lookup in a borrowed directory gets here only if the shadow does not know the name. No queued change has
         // created or removed such a name.
         Query::Lookup { .. } => NeededChanges::None,
-        // The shadow answers the queries of the next two arms for every borrowed inode. So the inode here is not
-        // borrowed, and has no queued changes.
+        // The shadow answers the queries of the next two arms for every borrowed inode. So the inode here has no queued
+        // changes.
         Query::Xattr { name, .. } if syntax::virtual_name(name).is_none() => NeededChanges::None,
         Query::Attributes { .. }
         | Query::ReadLink { .. }
@@ -200,13 +179,11 @@ fn needed_changes(query: &Query) -> NeededChanges {
         | Query::Seek { .. }
         | Query::EmptyBlock { .. }
         | Query::TestLock { .. } => NeededChanges::None,
-        // Any other answer may depend on any change. That includes a virtual extended attribute, which only the cluster
-        // computes.
+        // That includes virtual attributes, which only the cluster computes.
         _ => NeededChanges::All,
     }
 }
 
-/// If this query is a lookup in a borrowed directory, tell the shadow that the name does not exist.
 fn remember_missing_name(borrower: &mut Borrower, query: &Query) {
     let Query::Lookup { parent, name } = query else { return };
     let is_borrowed = borrower.usable_for(*parent).is_some();

@@ -1,7 +1,5 @@
-//! Recognizes a program that changes a whole tree, as `rm -r` and `chown -R` do, and predicts where it goes next.
-//!
-//! With write-behind, a client must *borrow* inodes from the cluster before it can queue changes to them, and each such
-//! request takes a log entry. With a prediction, one request serves many directories. This affects only the speed.
+//! Recognizes a program that changes a whole tree, as `rm -r` and `chown -R` do, and predicts where it goes next. One
+//! grant then serves many directories. This affects only the speed.
 //!
 //! The client infers such a *walk* from the listings and the changes of the program. For example, `rm -r top` lists
 //! `top`, which has the subdirectories `a`, `b` and `c`. It lists `a`, removes the files there, and lists `b`. At the
@@ -9,7 +7,7 @@
 //!
 //! Borrowing too much does harm: if the client dies, other clients must wait for those inodes. So a prediction needs
 //! evidence. In the example, `c` is predicted only because the program has changed most files below `a`, and has then
-//! gone on to `b`. A program that stays inside `a` never borrows `b` or `c`.
+//! gone on to `b`.
 
 use super::policy::IDLE_TIME;
 use keelfs_base::limits::GRANT_INODES_MAX;
@@ -19,8 +17,7 @@ use std::time::Instant;
 
 /// For each file that a program has changed, at most so many inodes are borrowed ahead.
 const AHEAD_PER_CHANGE: usize = 8;
-/// Bounds the depth of a walk. The parent of a directory is searched only in this many levels from the top, so a deeper
-/// directory begins a new walk.
+/// A deeper directory begins a new walk.
 const DEPTH_MAX: usize = 64;
 /// The most files and subdirectories that are remembered of one directory.
 const ENTRIES_MAX: usize = 4096;
@@ -37,8 +34,7 @@ pub struct Walk {
 /// A directory that the program has listed, and has not left yet.
 struct Level {
     directory: Ino,
-    /// The position in the listing of the last entry that was counted. A program may list the same entries again, and
-    /// they must not be counted twice.
+    /// The last entry that was counted. A program may list the same entries again.
     cookie: u64,
     /// The subdirectories that the program has not listed yet.
     unvisited: Vec<Ino>,
@@ -50,7 +46,6 @@ struct Level {
     finished_subtrees: FileCounts,
 }
 
-/// How many files a program has listed, and how many of them it has changed.
 #[derive(Clone, Copy, Default)]
 struct FileCounts {
     listed: usize,
@@ -67,17 +62,15 @@ impl FileCounts {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Forecast {
     /// The directories that the program has entered and not yet left. It changes each of them when it is done with the
-    /// contents, as `rm -r` does by removing the directory.
+    /// contents.
     pub entered: Vec<Ino>,
-    /// The directories whose whole trees are still to come, in reverse order: the program reaches the last one first.
+    /// The directories whose whole trees are still to come. The program reaches the last one first.
     pub trees: Vec<Ino>,
     /// The most inodes to borrow ahead.
     pub inodes_max: usize,
 }
 
 impl Walk {
-    /// Follow a program that has listed these entries of a directory. If the program has paused for `IDLE_TIME`, a new
-    /// walk begins.
     pub(crate) fn follow_listing(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
         if self.last_active.is_some_and(|last| now > last + IDLE_TIME) {
             self.levels.clear();
@@ -93,16 +86,14 @@ impl Walk {
         }
     }
 
-    /// Move to this directory. If it is an unvisited subdirectory of some level, the program has left all deeper
-    /// levels. Otherwise a new walk begins.
+    /// If this is an unvisited subdirectory of some level, the program has left all deeper levels. Otherwise a new walk
+    /// begins.
     fn enter(&mut self, directory: Ino) {
         let parent_depth = self.levels.iter().take(DEPTH_MAX).rposition(|level| level.unvisited.contains(&directory));
-        // Without a parent, no level remains.
         let remaining_levels = parent_depth.map_or(0, |depth| depth + 1);
         let finished = self.levels.split_off(remaining_levels);
         if let Some(parent) = self.levels.last_mut() {
             parent.unvisited.retain(|other| *other != directory);
-            // Add the files of the levels that were left to the parent's totals.
             for counts in finished.iter().flat_map(|level| [level.own, level.finished_subtrees]) {
                 parent.finished_subtrees.listed += counts.listed;
                 parent.finished_subtrees.changed += counts.changed;
@@ -111,7 +102,7 @@ impl Walk {
         self.levels.push(Level::new(directory));
     }
 
-    /// Record that the program has changed an inode. Only listed files count, and each of them only once.
+    /// Only listed files count, and each of them only once.
     pub(crate) fn mark_changed(&mut self, ino: Ino, now: Instant) {
         if let Some(level) = self.levels.iter_mut().rfind(|level| level.unchanged.contains(&ino)) {
             level.unchanged.remove(&ino);
@@ -120,8 +111,7 @@ impl Walk {
         }
     }
 
-    /// Predict what follows a change that needs the inodes `needed`. `None`: no walk is recognized yet, or the change
-    /// is not part of the walk.
+    /// `None`: no walk is recognized yet, or the change that needs these inodes is not part of the walk.
     pub(crate) fn forecast(&self, needed: &[Ino]) -> Option<Forecast> {
         // The evidence of a walk is a level whose finished subtrees are mostly changed. Nothing suggests that the
         // program changes anything above the highest such level, so predict only from there down.
@@ -154,7 +144,6 @@ impl Level {
         }
     }
 
-    /// Remember an entry of this directory's listing, unless it is known or there are too many.
     fn add(&mut self, entry: &DirectoryEntry) {
         if entry.cookie <= self.cookie || self.unvisited.len() + self.own.listed >= ENTRIES_MAX {
             return;

@@ -1,8 +1,8 @@
 //! The requests with which `keelfs status`, `keelfs doctor` and similar tools inspect and administer a cluster.
 //!
-//! Most functions ask the *node in use*, to which the client sends all its requests, and which the client replaces by
-//! another node if it fails. But a tool that compares the nodes must not get the answer of another node than it has
-//! asked. So the functions that take a node's `SocketAddr` ask only that node, once.
+//! Most functions ask the node in use. But a tool that compares the nodes must not get the answer of another node than
+//! it has asked. So the functions that take a node's `SocketAddr` ask only that node, once, and return `None` if it
+//! does not answer.
 
 use super::requests::without_unknown;
 use super::{ClusterClient, Retry, Route, SendTo};
@@ -16,12 +16,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 impl ClusterClient {
-    /// The status of the node in use.
     pub async fn status(&self, deadline: Instant) -> Result<NodeStatus, Failure> {
         Ok(*self.ask(|_| GetStatus {}, deadline).await?)
     }
 
-    /// The status of the node at this address. `Err` says why it cannot be asked.
     pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, NetError> {
         let refused = |why: String| NetError::Refused { address, why };
         // This bypasses `try_at`, whose `TryError` would not say why the connection has failed.
@@ -31,40 +29,36 @@ impl ClusterClient {
         GetStatus::from_response(response).map(|status| *status).map_err(|e| refused(e.to_string()))
     }
 
-    /// The wall clock of the node at this address, as the time since 1970. `None`: it does not answer.
+    /// The node's wall clock, as the time since 1970.
     pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
         let (nanos, _) = self.ask_at(address, |_| GetClock {}, deadline).await?;
         Some(Duration::from_nanos(nanos))
     }
 
-    /// The metrics of the node in use, in the text format of Prometheus.
+    /// In the text format of Prometheus.
     pub async fn metrics(&self, deadline: Instant) -> Result<String, Failure> {
         self.ask(|_| GetMetrics {}, deadline).await
     }
 
-    /// The membership as this member knows it. `None`: the member does not answer.
     pub async fn roster_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Roster> {
         Some(*self.ask_member(node, address, GetRoster {}, deadline).await?)
     }
 
-    /// The metrics of this member, in the text format of Prometheus. `None`: it does not answer.
     pub async fn metrics_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<String> {
         self.ask_member(node, address, GetMetrics {}, deadline).await
     }
 
-    /// The newest format of the state that this member reads. `None`: it does not answer.
+    /// The newest format that this member reads.
     pub async fn format_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<u32> {
         self.ask_member(node, address, GetFormat {}, deadline).await
     }
 
-    /// The cases in which mounts with write-behind have lost queued changes, as this member knows them. `None`: it does
-    /// not answer.
+    /// The losses of queued changes that this member knows.
     pub async fn losses_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<fs::Loss>> {
         self.query_member(node, address, Query::Losses, deadline).await
     }
 
-    /// The programs whose changes a mount refuses, or which it has restarted, as this member knows them. `None`: it
-    /// does not answer.
+    /// The programs that mounts have fenced or restarted, as this member knows them.
     pub async fn incidents_of(
         &self,
         node: NodeId,
@@ -74,19 +68,17 @@ impl ClusterClient {
         self.query_member(node, address, Query::Incidents, deadline).await
     }
 
-    /// The list of mounts, and the changes of the last seconds, as this member knows them. `None`: the member does not
-    /// answer, or does not allow this for the client's certificate.
+    /// The mounts, and the changes of the last seconds. `None` also if the client's certificate does not allow this.
     pub async fn activity_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<fs::Activity> {
         self.ask_member(node, address, GetActivity {}, deadline).await
     }
 
-    /// As [`ClusterClient::activity_of`], from the node in use.
     pub async fn activity(&self, deadline: Instant) -> Result<fs::Activity, Failure> {
         self.ask(|_| GetActivity {}, deadline).await
     }
 
-    /// The labels of the mounts that may still use files which were deleted in `place`, a part of the tree. Refused for
-    /// scoped certificates.
+    /// The labels of the mounts that may still use files which were deleted in `place`. Refused for scoped
+    /// certificates.
     pub async fn users_of_deleted(
         &self,
         place: &fs::DeletedFilesFilter,
@@ -95,15 +87,14 @@ impl ClusterClient {
         self.ask(|wait_ms| GetUsersOfDeleted { place: place.clone(), wait_ms }, deadline).await
     }
 
-    /// The files that are open on the mounts which use this member. The member collects their reports for two seconds.
-    /// `None`: the member does not answer, or does not allow this for the client's
-    /// certificate.
+    /// The files that are open on the mounts which use this member. Takes two seconds. `None` also if the client's
+    /// certificate does not allow this.
     pub async fn open_files_at(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<OpenFiles>> {
         self.ask_member(node, address, ListOpenFiles {}, deadline).await
     }
 
-    /// The systemd units on the machine of this node that start after its mounts, and do not run. A node of an earlier
-    /// release names none. `None`: the node does not answer, or cannot tell.
+    /// The systemd units on the node's machine that start after its mounts, and do not run. A node of an earlier
+    /// release names none.
     pub async fn units_down_at(&self, address: SocketAddr, deadline: Instant) -> Option<Vec<String>> {
         match self.try_at(&Route::Remote(address), GetUnitsDown {}, &Bytes::new(), deadline).await {
             Ok((units, _)) => Some(units),
@@ -112,7 +103,6 @@ impl ClusterClient {
         }
     }
 
-    /// Run a query on the state of one member, however old that state is.
     async fn query_member<T: Within<Answer>>(
         &self,
         node: NodeId,
@@ -126,8 +116,7 @@ impl ClusterClient {
         typed(answer).ok()
     }
 
-    /// Ask the member at `address`, once. `node` serves only to recognize the node of this process, which answers
-    /// through memory.
+    /// `node` serves only to recognize the node of this process.
     async fn ask_member<C: Call>(
         &self,
         node: NodeId,
@@ -143,24 +132,21 @@ impl ClusterClient {
         Some(response)
     }
 
-    /// The hash that the state had right after this log entry. The node in use waits until it has applied the entry.
-    /// `None`: the entry was not applied in time, or the node no longer knows that hash.
+    /// The hash that the state had right after this log entry. `None`: the entry was not applied in time, or the node
+    /// no longer knows that hash.
     pub async fn hash_at(&self, index: LogIndex, deadline: Instant) -> Result<Option<u128>, Failure> {
         self.ask(|wait_ms| GetHash { index, wait_ms }, deadline).await
     }
 
-    /// The first invariant that does not hold in the state of the node in use. `None`: all hold.
+    /// The first invariant that does not hold in the state of the node in use.
     pub async fn check(&self, deadline: Instant) -> Result<Option<String>, Failure> {
-        // The check takes long, so it is not repeated once it may have started. If its response is lost, `call` fails
-        // with `Unknown`, which warns that something may have changed. A check changes nothing, so `without_unknown`
-        // turns that failure into `NoMajority`.
+        // The check takes long, so it is not repeated once it may have started.
         let called =
             self.call(SendTo::AnyNode, Retry::OnlyIfNotExecuted, |_| CheckState {}, &Bytes::new(), deadline).await;
         Ok(without_unknown(called)?.response)
     }
 
-    /// Start a scrub: the node in use reads and verifies everything that it stores. Returns the number by which the
-    /// node's status names this pass; `None`: too many passes are waiting.
+    /// Start a scrub at the node in use. Returns the number of the pass; `None`: too many passes are waiting.
     pub async fn scrub(&self, repair: bool, deadline: Instant) -> Result<Option<u64>, Failure> {
         self.ask(|_| StartScrub { repair }, deadline).await
     }

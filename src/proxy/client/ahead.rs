@@ -1,8 +1,7 @@
 //! Reading ahead: while a program reads a file in sequence, the next *windows* of the file are fetched into the cache.
 //!
-//! A read continues a sequence if it begins where an earlier read of that file ended. For example, a program has read
-//! the first 2 MiB of a file, so the next two windows of 1 MiB are fetched. The distance grows with the sequence, up to
-//! 8 MiB. The fetched bytes are ordinary cached contents, so a change of the file outdates them.
+//! The distance grows with the sequence. The fetched bytes are ordinary cached contents, so a change of the file
+//! outdates them.
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
@@ -12,32 +11,27 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// The size of a window, which is fetched with one request.
+/// A window is fetched with one request.
 pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
-/// The most bytes ahead of one reader.
 const AHEAD_BYTES_MAX: u64 = 8 * WINDOW_BYTES;
-/// The most readers that are followed at a time.
 const READERS_MAX: usize = 8;
 /// A window that takes this long has filled the link.
 const SLOW_TIME: Duration = Duration::from_secs(1);
 /// How long nothing is read ahead after a slow window was of no use.
 const PAUSE_TIME: Duration = Duration::from_secs(60);
 
-/// Resolves when the request for a window has ended. The window is then in the cache, unless the request has failed, or
-/// the node has not allowed caching its bytes.
+/// Resolves when the request for a window has ended, successfully or not.
 pub(crate) type Fetch = Shared<BoxFuture<'static, ()>>;
 
 /// The sequential readers of one proxy.
 pub(crate) struct ReadAhead {
-    /// The most bytes ahead of each reader: `AHEAD_BYTES_MAX`, or less, so that all readers together use at most a
-    /// quarter of the cache.
+    /// The most bytes ahead of each reader. All readers together use at most a quarter of the cache.
     bytes_max: u64,
     /// The readers, the most recently active one last.
     readers: Mutex<VecDeque<SequentialReader>>,
     paused_until: Mutex<Option<Instant>>,
 }
 
-/// A sequence of reads of one file.
 struct SequentialReader {
     ino: Ino,
     /// The reader has read the bytes from `from` up to `to` in sequence.
@@ -47,7 +41,6 @@ struct SequentialReader {
     windows: VecDeque<Window>,
 }
 
-/// A window that was requested. `start` is its offset in the file.
 struct Window {
     start: u64,
     fetch: Fetch,
@@ -60,13 +53,11 @@ impl Window {
 }
 
 impl SequentialReader {
-    /// Whether a read of this range continues the sequence.
     fn is_continued_by(&self, range: FileRange) -> bool {
         self.ino == range.ino && self.to == range.offset
     }
 
-    /// Request the windows that are missing ahead of the reader. The reader gets no more bytes ahead than it has read
-    /// in sequence, so at most half of the work is in vain. For `fetch`, see [`ReadAhead::follow_read`].
+    /// The reader gets no more bytes ahead than it has read in sequence, so at most half of the work is in vain.
     fn request_windows(
         &mut self,
         file_size: u64,
@@ -75,8 +66,7 @@ impl SequentialReader {
     ) {
         let whole_windows = (self.to - self.from).min(bytes_max) / WINDOW_BYTES;
         let end = file_size.min(self.to + whole_windows * WINDOW_BYTES);
-        // Continue after the last requested window. Without one, begin at the next boundary of a window: the bytes
-        // before that boundary are left to the program's own reads.
+        // The bytes before the first boundary of a window are left to the program's own reads.
         let first = match self.windows.back() {
             Some(last) => last.end(),
             None => self.to.next_multiple_of(WINDOW_BYTES),
@@ -104,15 +94,15 @@ impl ReadAhead {
         needed.map(|window| window.fetch.clone()).collect()
     }
 
-    /// Follow a read of this range, and read ahead if it continues a sequence. `fetch` starts to read a window into the
-    /// cache. It returns `None` if it sends no request, for example because the window is cached already.
+    /// Read ahead if this range continues a sequence. `fetch` starts to read a window into the cache, or returns `None`
+    /// if it sends no request.
     pub(crate) fn follow_read(
         &self,
         range: FileRange,
         file_size: u64,
         fetch: impl Fn(FileRange) -> Option<BoxFuture<'static, ()>>,
     ) {
-        // A file of at most one window is never read ahead: reading ahead begins only after a whole window was read.
+        // Reading ahead begins only after a whole window was read.
         if file_size <= WINDOW_BYTES {
             return;
         }
@@ -121,7 +111,6 @@ impl ReadAhead {
             return;
         }
 
-        // Take out the reader that this range continues, or begin a new one. It is put back at the end of the list.
         let mut readers = self.readers.lock();
         let continued = match readers.iter().position(|reader| reader.is_continued_by(range)) {
             Some(position) => readers.remove(position),
@@ -131,7 +120,7 @@ impl ReadAhead {
         let mut reader =
             continued.unwrap_or_else(|| SequentialReader { ino, from: offset, to: offset, windows: VecDeque::new() });
 
-        // Advance the reader. A read stops at the end of the file, and one that begins beyond the end reads nothing.
+        // A read that begins beyond the end of the file reads nothing.
         reader.to = range.end().min(file_size).max(offset);
         while reader.windows.front().is_some_and(|window| window.end() <= reader.to) {
             reader.windows.pop_front();
@@ -152,8 +141,7 @@ impl ReadAhead {
         }
     }
 
-    /// Forget the sequence that this range continues, so that reading ahead pauses until a new sequence has grown. Call
-    /// this if the fetched windows were of no use, because the file changes or the cache is too small.
+    /// Forget the sequence that this range continues, so that reading ahead pauses until a new sequence has grown.
     pub(crate) fn forget(&self, range: FileRange) {
         self.readers.lock().retain(|reader| !reader.is_continued_by(range));
     }

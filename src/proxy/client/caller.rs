@@ -6,30 +6,24 @@
 //! 2. A is killed. Program B gets the lock, and writes.
 //! 3. The client's next try succeeds, and A's write overwrites B's data.
 //!
-//! So the *front end*, the mount's code that handles the kernel's requests, names the caller in a task-local variable.
-//! Before each try, the client checks that this caller is alive.
-//!
-//! Some commands have no waiting thread, such as those that write the pages of a mapped file back. For them, the front
-//! end supplies its own test instead ([`Caller::until`]).
+//! So the front end names the caller in a task-local variable. Before each try, the client checks that this caller is
+//! alive.
 
 use keelfs_base::timing::CALLER_ALIVE_TIME;
 use std::time::Instant;
 
 tokio::task_local! {
-    /// Set by [`Caller::waits_for`].
     static CALLER: Caller;
-    /// Set by [`Caller::until`]. If both are set, this test decides.
+    /// If both are set, this test decides.
     static IS_GONE: Box<dyn Fn() -> bool + Send>;
 }
 
 /// The thread that waits for the commands of one request of the kernel.
 #[derive(Clone, Copy)]
 pub struct Caller {
-    /// The id of the thread.
     pub thread: u32,
     /// When the request arrived at the front end.
     pub arrived: Instant,
-    /// Tells whether the thread with this id was killed.
     pub is_killed: fn(u32) -> bool,
 }
 
@@ -39,7 +33,8 @@ impl Caller {
         CALLER.scope(self, work)
     }
 
-    /// Run `work`, whose commands have no waiting thread. They are sent only until `is_gone` returns `true`.
+    /// Run `work`, whose commands have no waiting thread, as when the pages of a mapped file are written back. They are
+    /// sent only until `is_gone` returns `true`.
     pub fn until<F: Future>(is_gone: impl Fn() -> bool + Send + 'static, work: F) -> impl Future<Output = F::Output> {
         IS_GONE.scope(Box::new(is_gone), work)
     }
@@ -50,7 +45,7 @@ impl Caller {
     }
 }
 
-/// Whether the commands of the current task must no longer be sent. `false` if the task has no caller.
+/// Whether the commands of the current task must no longer be sent.
 pub fn is_gone() -> bool {
     if let Ok(is_gone) = IS_GONE.try_with(|is_gone| is_gone()) {
         return is_gone;
@@ -58,7 +53,7 @@ pub fn is_gone() -> bool {
     CALLER.try_with(Caller::was_killed).unwrap_or(false)
 }
 
-/// The thread that waits for the commands of the current task. `None`: no thread waits.
+/// The thread that waits for the commands of the current task.
 pub fn thread() -> Option<u32> {
     CALLER.try_with(|caller| caller.thread).ok()
 }

@@ -1,11 +1,7 @@
 //! When each object was last touched, so that the [cache](super::cache) can tell whether an answer is outdated.
 //!
-//! An *object* is an inode or a name in a directory. Objects are touched in two ways: the node sends an *invalidation*
-//! for the change of another client, or this client sends a command itself, an *own change*.
-//!
-//! The times here come from a counter, which rises with each invalidation and at the end of each own change. For
-//! example, an answer about inode 5 is requested at time 10. An invalidation then touches inode 5 at time 11. The
-//! answer is outdated, even if it arrives only after that invalidation.
+//! The times come from the cache's *logical clock*, a counter that rises with each invalidation and at the end of each
+//! own change.
 //!
 //! For the changes of other clients, a node names only the touched objects. For its own writes, a client also knows the
 //! ranges. So an own write outdates the attributes of its file, but of the content only the blocks that it covers.
@@ -25,21 +21,19 @@ const BLOCK_BYTES: u64 = 4096;
 /// What a command of this client touches.
 #[derive(Clone)]
 pub(crate) enum Touch {
-    /// A whole inode, or a name.
     Object(Object),
     /// The attributes of a file, and these bytes. The file may grow.
     Write(FileRange),
 }
 
 impl Touch {
-    /// What this command touches. For a few commands, such as the end of a session, that depends on the state, which
-    /// only a node has. The list is then empty. That is safe, because the node sends the invalidation for such a
-    /// command to all its clients, including the one that has sent the command.
+    /// For a few commands, such as the end of a session, the result depends on the state, and the list is empty. That
+    /// is safe, because the node sends the invalidation for such a command to its sender too.
     pub(crate) fn of(command: &Command) -> Vec<Touch> {
         match *command {
             Command::Write { ino, offset, length } => vec![Touch::Write(FileRange { ino, offset, length })],
-            // An append changes none of the existing bytes, so its range is empty. As any write, it still outdates the
-            // file's attributes, and with them each cached read that was cut short by the end of the file.
+            // An append changes no existing bytes. It still outdates the file's attributes, and with them each cached
+            // read that was cut short by the end of the file.
             Command::Append { ino, .. } => vec![Touch::Write(FileRange { ino, offset: 0, length: 0 })],
             _ => command.touched().unwrap_or_default().into_iter().map(Touch::Object).collect(),
         }
@@ -56,9 +50,7 @@ impl Touch {
 /// A file, and the number of one of its blocks.
 type Block = (Ino, u64);
 
-/// The times at which objects, files and blocks were last changed.
 pub(crate) struct Changes {
-    /// The current value of the counter that serves as the time.
     pub(super) now: u64,
     /// The limit for the stored times of objects and files together. The times of blocks have the same limit again.
     items_max: usize,
@@ -81,13 +73,12 @@ impl Changes {
         }
     }
 
-    /// Whether too many times of objects and files are stored. The cache must then call [`Changes::touch_all`], which
-    /// drops them. The times of blocks do not count here, because [`Changes::end`] limits them.
+    /// If so, the cache must call [`Changes::touch_all`]. Blocks do not count here, because [`Changes::end`] limits
+    /// them.
     pub(super) fn is_full(&self) -> bool {
         self.objects.last.len() + self.files.last.len() >= self.items_max
     }
 
-    /// Record an invalidation of these objects.
     pub(super) fn touch(&mut self, objects: &[Object]) {
         self.now += 1;
         self.objects.last.extend(objects.iter().map(|object| (object.clone(), self.now)));
@@ -116,7 +107,7 @@ impl Changes {
         }
     }
 
-    /// Record the end of an own change. Answers that are requested from now on are valid again.
+    /// Answers that are requested from now on are valid again.
     pub(super) fn end(&mut self, touches: &[Touch]) {
         self.now += 1;
         for touch in touches {
@@ -130,23 +121,19 @@ impl Changes {
                 }
             }
         }
-        // If too many blocks are stored, drop their times, and count all blocks as written now. Files without an own
-        // write keep their cached contents, because `is_written` checks `files` before it checks `blocks`.
+        // Files without an own write keep their cached contents, because `is_written` checks `files` before `blocks`.
         if self.blocks.last.len() >= self.items_max {
             self.blocks.change_all(self.now);
         }
     }
 
-    /// Whether nothing has touched these objects since this time.
     pub(super) fn are_untouched(&self, objects: &[Object], since: u64) -> bool {
         let is_written = |object: &Object| matches!(object, Object::Inode(ino) if self.files.has_changed(ino, since));
         self.are_untouched_except_by_own_writes(objects, since) && !objects.iter().any(is_written)
     }
 
-    /// Whether nothing but own writes has touched these objects since this time.
     pub(super) fn are_untouched_except_by_own_writes(&self, objects: &[Object], since: u64) -> bool {
-        // `touch_all` outdates every answer, even if its list of objects is empty. `has_changed` looks at
-        // `all_changed_at` too, but would not be called for an empty list.
+        // `touch_all` outdates every answer, even if its list of objects is empty.
         let has_all_changed = self.objects.all_changed_at > since;
         !has_all_changed && !objects.iter().any(|object| self.objects.has_changed(object, since))
     }
@@ -170,23 +157,18 @@ impl Changes {
     }
 }
 
-/// The blocks that contain bytes of this range.
 fn blocks(range: FileRange) -> impl Iterator<Item = Block> {
     let numbers = range.offset / BLOCK_BYTES..range.end().div_ceil(BLOCK_BYTES);
     numbers.map(move |number| (range.ino, number))
 }
 
-/// The blocks that an own write of this range outdates. `WrittenBlockKept` is a deliberate bug that the tests must
-/// find: only the first block is outdated.
 fn written_blocks(range: FileRange) -> impl Iterator<Item = Block> {
     blocks(range).take(if bugs::is_enabled(Bug::WrittenBlockKept) { 1 } else { usize::MAX })
 }
 
-/// When the items of one kind have last changed.
 struct ChangeTimes<T> {
     /// When the times of single items were last dropped. Every item counts as changed at that time.
     all_changed_at: u64,
-    /// The time of the last change of each item that has changed since then.
     last: HashMap<T, u64>,
     /// How many own changes of each item are in flight.
     in_flight: HashMap<T, usize>,
@@ -197,7 +179,6 @@ impl<T: Clone + Eq + Hash> ChangeTimes<T> {
         ChangeTimes { all_changed_at: 0, last: HashMap::default(), in_flight: HashMap::default() }
     }
 
-    /// Whether the item has changed after the time `since`, or has an own change in flight.
     fn has_changed(&self, item: &T, since: u64) -> bool {
         self.last_change(item) > since || self.in_flight.contains_key(item)
     }

@@ -1,8 +1,7 @@
 //! When a client gives back a [lease](super::lease) that it does not use.
 //!
-//! A lease lets the client answer queries from its cache. In exchange, a change by another client waits until this
-//! client has got an *invalidation*, and has dropped the outdated answers. So an unused lease slows the others down.
-//! But giving it back costs the whole cache. The right moment depends on the distance:
+//! An unused lease slows the changes of other clients down. But giving it back costs the whole cache. The right moment
+//! depends on the distance:
 //!
 //! * Within one site, a change waits less than a millisecond. The client keeps its cache until it has been idle for
 //!   seconds, and many changes have waited for it.
@@ -34,8 +33,7 @@ pub(super) struct Idleness {
     /// The first use after the last pause of `PAUSE_TIME`. That use may belong to an earlier lease.
     in_use_since: Instant,
     invalidations: u32,
-    /// How long the node's own leases have delayed changes so far: the newest [`LeaseCost::node_total`]. A client's
-    /// lease makes its node keep a lease too, so the growth of this total counts as a cost of the client's lease.
+    /// The newest [`LeaseCost::node_total`].
     node_total: Duration,
     node_total_at_last_use: Option<Duration>,
 }
@@ -51,13 +49,12 @@ impl Idleness {
         }
     }
 
-    /// Begin to watch a new lease. A query has asked for the lease, and that counts as a use.
+    /// A query has asked for the lease, and that counts as a use.
     pub(super) fn begin_lease(&mut self, now: Instant) {
         self.record_use(now);
         *self = Idleness { in_use_since: self.in_use_since, ..Idleness::new(now) };
     }
 
-    /// Record the node's response to a renewal.
     pub(super) fn record_renewal(&mut self, invalidation: &Invalidation, cost: Option<LeaseCost>) {
         let only_extends_lease = invalidation.objects.as_ref().is_some_and(Vec::is_empty);
         if !only_extends_lease {

@@ -1,4 +1,4 @@
-//! Notices that the node in use lags behind the leader, and finds another node.
+//! Detects that the node in use lags behind the leader, and finds another node.
 //!
 //! A follower with a slow disk can lag by seconds, and delays each read and each grant of a lock by that time. So when
 //! a read takes long, the client looks for a *substitute*:
@@ -7,11 +7,11 @@
 //! 2. If the answer is slow, the client meanwhile sends the same test to all nodes.
 //! 3. If the test of step 1 fails, the first node that has passed in step 2 is the substitute.
 //!
-//! An ordinary client then uses the substitute for all requests. But a client inside the process of a node never leaves
-//! that node. It sends only its reads to the substitute, and only for some time. That is called a *detour*.
+//! An ordinary client then uses the substitute for all requests. But a client inside the process of a node sends only
+//! its reads to the substitute, and only for some time. That is called a *detour*.
 //!
 //! Without a substitute, the client keeps waiting for its node. For example, it may reach only that node, through a
-//! tunnel. A client whose certificate is scoped to a directory never looks for a substitute.
+//! tunnel.
 
 use super::parts::Substitute;
 use super::{ClusterClient, Route};
@@ -31,21 +31,16 @@ use tokio::time::{sleep, timeout};
 
 /// A read that takes this long starts a test. A test that takes this long is extended to all nodes.
 const SLOW_TIME: Duration = Duration::from_millis(500);
-/// A node that does not answer within this time has failed the test.
 const TEST_TIME: Duration = Duration::from_secs(1);
 /// How often the test is repeated while a read waits.
 const TEST_INTERVAL: Duration = Duration::from_secs(3);
-/// How long a detour lasts.
 const DETOUR_TIME: Duration = Duration::from_secs(10);
 
 impl ClusterClient {
-    /// Resolves when a read should no longer wait for `target`, because a test has found another node as the
-    /// substitute.
+    /// Resolves when a test has found another node as the substitute for `target`.
     pub(super) async fn falls_behind(&self, target: &Route) {
         sleep(SLOW_TIME).await;
-        // At another node, a scoped client would lose access to the deleted files that it still has open. A node checks
-        // the scope by a file's path, and a deleted file has none. Only the node in use remembers that the client has
-        // used the file (`server/scoped/orphans.rs`).
+        // At another node, a scoped client would lose its orphans (`server/scoped/orphans.rs`).
         let is_scoped_to_directory = self.scope() != b"/";
         if is_scoped_to_directory {
             return pending().await;
@@ -66,7 +61,6 @@ impl ClusterClient {
         }
     }
 
-    /// The node from which a client in the process of a lagging node reads. `None`: there is no detour.
     pub(super) fn detour(&self) -> Option<Route> {
         let has_local_node = self.inner.local_node.is_some();
         if !has_local_node {
@@ -82,8 +76,7 @@ impl ClusterClient {
         }
     }
 
-    /// The preferred node is the first in the client's list. If the client has left that node some time ago, test it,
-    /// and return to it if it is up to date.
+    /// Return to the preferred node if it was left some time ago, and is up to date.
     pub(super) async fn test_preferred_node(&self) {
         let Some(node) = self.inner.nodes.lock().preferred_due_for_test() else { return };
         let works = self.is_up_to_date(&Route::Remote(node), Instant::now() + TEST_TIME).await;
@@ -111,7 +104,6 @@ impl ClusterClient {
         }
     }
 
-    /// Run the test, and change to a substitute if there is one.
     async fn leave_if_behind(self, node: Route) {
         let substitute = self.find_substitute(&node).await;
         if let Some(address) = substitute {
@@ -123,7 +115,7 @@ impl ClusterClient {
         self.inner.is_testing_lag.store(false, SeqCst);
     }
 
-    /// Test `node`, and meanwhile search for a substitute. `None`: `node` has passed the test, or no node has.
+    /// `None`: `node` has passed the test, or no node has.
     async fn find_substitute(&self, node: &Route) -> Option<SocketAddr> {
         let until = Instant::now() + TEST_TIME;
         let node_test = pin!(self.is_up_to_date(node, until));
@@ -133,7 +125,6 @@ impl ClusterClient {
             self.first_up_to_date(until).await
         });
 
-        // Either may end first. Wait for the other only if its result still matters.
         let first = select(node_test, search).await;
         match first {
             Either::Left((is_node_up_to_date, search)) => {
@@ -150,10 +141,8 @@ impl ClusterClient {
         }
     }
 
-    /// Test all nodes at the same time, and return the first that passes.
-    ///
-    /// The node in use is among them, and so gets a second try. If its original test has failed only because of a brief
-    /// fault, it can become its own substitute, and the client goes on reading from it.
+    /// The node in use is tested too. If its first test has failed only because of a brief fault, it can become its own
+    /// substitute.
     async fn first_up_to_date(&self, until: Instant) -> Option<SocketAddr> {
         let test = |node| async move { (node, self.is_up_to_date(&Route::Remote(node), until).await) };
         let mut tests: FuturesUnordered<_> = self.candidates(until).await?.into_iter().map(test).collect();
@@ -165,22 +154,20 @@ impl ClusterClient {
         None
     }
 
-    /// The addresses of all nodes. A client in the process of a node gets them from that node.
     async fn candidates(&self, until: Instant) -> Option<Vec<SocketAddr>> {
         let Some(server) = self.inner.local_node.clone() else { return Some(self.inner.nodes.lock().all()) };
         let (roster, _) = self.try_at(&Route::Local(server), GetRoster {}, &Bytes::new(), until).await.ok()?;
         Some(self.addresses(&roster, until).await.into_values().collect())
     }
 
-    /// The test: whether the node answers a linearizable query in time. A node can do that only if it is in contact
-    /// with a leader, and has applied what that leader has committed. Which query is asked does not matter.
+    /// A node answers a linearizable query only if it is in contact with a leader, and has applied what that leader has
+    /// committed.
     async fn is_up_to_date(&self, node: &Route, until: Instant) -> bool {
         let query = RunQuery { query: Query::Usage, freshness: Freshness::Linearizable, wait_ms: wait_ms(until) };
         let answer = match *node {
             Route::Local(_) => self.try_at(node, query, &Bytes::new(), until).await,
             Route::Remote(address) => {
-                // Use the connection for lease renewals, which carries no contents of files. On a slow link, such
-                // contents would delay the answer.
+                // This connection carries no contents of files, which could delay the answer.
                 let to = Destination { address, node: None, lane: ConnectionKind::Renewal };
                 self.inner.links.ask(to, query, Bytes::new(), until).await
             }

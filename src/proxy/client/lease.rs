@@ -1,17 +1,9 @@
-//! The task that keeps a client's *lease*: the right to answer queries from its [cache](super::cache) for a short time.
-//! While the lease lasts, the client's node tells the client of changes before they complete.
+//! The task that keeps a client's lease, under which it uses its [cache](super::cache).
 //!
 //! The task asks for a lease when a query finds none. Then it sends one `RenewLease` after the other. Each request
 //! waits at the node until there is something to invalidate, or the lease must be extended. For example, another client
 //! writes to a file. The node responds with the file's inode, and the client drops its answers about that file. The
 //! client's next request confirms that, and only then can the write complete.
-//!
-//! The lease ends when the node does not renew it, and when the client moves to another node or is idle. The cached
-//! answers are not used again after the lease has ended.
-//!
-//! The client's *own commands* need no invalidations: the cache itself drops what such a command touches, until the
-//! reply arrives. But a command that gets no reply may still be executed at any time, and nothing would tell the cache.
-//! So a missing reply ends the lease too.
 
 use super::ClusterClient;
 use super::cache::{Cache, LeaseStatus, RenewalKind};
@@ -23,20 +15,15 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// The pause after the node has given no lease.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The pause after a node of an earlier release has refused the request.
 const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
-/// A generous time limit for [`name_session`].
 const NAMING_TIME: Duration = Duration::from_secs(10);
 
-/// Why a lease has ended.
 enum LeaseEnd {
-    /// The node has not answered, or has given no lease.
     NotRenewed,
     /// The node has refused the request, as one of an earlier release does.
     Unsupported,
-    /// An own command has got no reply.
+    /// An own change has got no reply.
     Abandoned,
     /// The client is idle, or has moved to another node.
     NoLongerNeeded,
@@ -53,15 +40,15 @@ impl LeaseEnd {
 }
 
 /// Get a lease whenever `lease_wanted` is notified, and hold it. Ends if the cache was dropped, or if the client's node
-/// is in this process, and so has no address at which to ask for a lease.
+/// is in this process.
 pub(crate) async fn maintain(client: ClusterClient, cache: Weak<Cache>, lease_wanted: Arc<Notify>) {
     let mut idleness = Idleness::new(Instant::now());
     loop {
         lease_wanted.notified().await;
         let Some(cache) = cache.upgrade() else { return };
         let Some(node) = client.address() else { return };
-        // The node knows a lease by a number that the client chooses. Each lease gets a new random number, because the
-        // node may still have its record of the previous lease, and would take the same number as a renewal of that.
+        // Each lease gets a new number, because the node may still have its record of the previous lease, and would
+        // take the same number as a renewal of that.
         let number = uuid::Uuid::new_v4().as_u128() as u64;
         idleness.begin_lease(Instant::now());
         let end = renew_while_needed(&client, &cache, node, number, &mut idleness).await;
@@ -74,7 +61,6 @@ pub(crate) async fn maintain(client: ClusterClient, cache: Weak<Cache>, lease_wa
     }
 }
 
-/// Get the lease with this number, and renew it as long as it is used.
 async fn renew_while_needed(
     client: &ClusterClient,
     cache: &Cache,
@@ -93,13 +79,11 @@ async fn renew_while_needed(
             Err(TryError::Unsupported) => return LeaseEnd::Unsupported,
             Ok(_) | Err(_) => return LeaseEnd::NotRenewed,
         };
-        // A lease delays the changes of other clients. `idleness` adds up that cost since the cache was last used.
         idleness.record_renewal(&renewal.invalidation, cost);
         if cache.apply_renewal(node, &renewal, sent, kind) == LeaseStatus::Abandoned {
             return LeaseEnd::Abandoned;
         }
-        // The kernel of a mount caches names too, and the mount cannot make the kernel drop a name. `delay` waits until
-        // the invalidated names have expired there. Only then may the next request confirm the invalidation.
+        // The next request confirms the invalidation, and so must wait.
         if let Some(delay) = cache.delay.get() {
             delay().await;
         }
@@ -113,7 +97,6 @@ async fn renew_while_needed(
             return LeaseEnd::NoLongerNeeded;
         }
 
-        // Once for each session, tell the node which commands are this client's own.
         if let Some((session, first)) = cache.next_sequence()
             && named_session != Some(session)
         {
@@ -123,9 +106,7 @@ async fn renew_while_needed(
     }
 }
 
-/// Tell the node that it need not send invalidations for the commands of this session, from the sequence number
-/// `request.first` on: the cache drops by itself what those commands touch. That only saves time, and nodes of earlier
-/// releases refuse the request. So nobody waits for the response.
+/// This only saves time, and nodes of earlier releases refuse the request. So nobody waits for the response.
 fn name_session(client: ClusterClient, node: SocketAddr, request: NameSession) {
     tokio::spawn(async move { client.ask_at(node, |_| request, Instant::now() + NAMING_TIME).await });
 }

@@ -1,9 +1,9 @@
-//! Notices that the node to which a client sends its requests, the *node in use*, no longer responds.
+//! Detects that the node in use no longer responds.
 //!
 //! A machine that loses its power or its cable closes no connection, so a request to it would wait until its timeout.
-//! To notice that sooner, a task asks the node in use for the members every second. When the response is late, the task
-//! *probes* all nodes with the same request. If only other nodes answer, the client moves to the first of them, and the
-//! requests in flight to the silent node are sent again.
+//! So a task asks the node in use for the members every second. When the response is late, the task *probes* all nodes
+//! with the same request. If only other nodes answer, the client moves to the first of them, and the requests in flight
+//! to the silent node are sent again.
 //!
 //! Decision: a node counts as silent only if another node answers at the same time. So a client whose own link is slow
 //! or cut keeps its requests in flight.
@@ -23,49 +23,41 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-/// How long a node may take to name the members.
 const MEMBERS_TIME: Duration = Duration::from_secs(5);
 /// A large request may itself fill the link, and so make its node look silent. So before such a request is given up,
 /// the node gets a second probe, with this much time.
 const SECOND_PROBE_TIME: Duration = Duration::from_secs(2);
 
-/// The task that updates the list of members, and keeps the client at a node that answers. It runs as long as the
-/// client exists. `node_changed` starts the next round early when a call has moved the client to another node, because
-/// that node may be silent too.
+/// Updates the list of members, and keeps the client at a node that answers. `node_changed` starts the next round
+/// early, because the new node may be silent too.
 async fn watch(client: Weak<ClientParts>, node_changed: Arc<Notify>) {
     loop {
         let _ = timeout(ROSTER_INTERVAL, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
         // `borrower_session` matters only for reads of files, and this task reads none.
         let client = ClusterClient { inner, borrower_session: Arc::default() };
-        // Ask the node in use for the members. The probing runs only while that request has no response: it never ends
-        // by itself, and is cancelled when the request ends.
+        // The probing never ends by itself, and is cancelled when the request ends.
         tokio::select! {
             biased;
             () = client.learn_members(Instant::now() + MEMBERS_TIME) => {}
             _ = client.leave_silent_nodes() => {}
         }
-        // The client prefers the first node of its list. If it has left that node some time ago, test whether the node
-        // works again, and then return to it.
         client.test_preferred_node().await;
     }
 }
 
 impl ClusterClient {
-    /// Start the task [`watch`]. A client in the process of a node needs none.
     pub(crate) fn follow_members(&self) {
         if self.inner.local_node.is_none() {
             tokio::spawn(watch(Arc::downgrade(&self.inner), self.inner.node_changed.clone()));
         }
     }
 
-    /// Resolves when the task has found this node silent, so that a request on this connection should be sent
-    /// elsewhere. Never resolves for the node of this process.
+    /// Resolves when the task has found this node silent. Never resolves for the node of this process.
     pub(super) async fn falls_silent(&self, target: &Route, lane: ConnectionKind) {
         let Route::Remote(node) = *target else { return pending().await };
         let mut silent = self.inner.silent.subscribe();
         while silent.changed().await.is_ok() {
-            // `silent` has the node that was last found silent, which may be another one than this request's.
             if *silent.borrow() != Some(node) {
                 continue;
             }
@@ -79,8 +71,7 @@ impl ClusterClient {
         }
     }
 
-    /// Probe all nodes again and again, and leave the node in use whenever it is silent. The first probe comes only
-    /// after `ROSTER_LATE_TIME`, so a prompt response to the request for the members causes none.
+    /// The first probe comes only after `ROSTER_LATE_TIME`, so a prompt response causes none.
     async fn leave_silent_nodes(&self) -> ! {
         loop {
             sleep(ROSTER_LATE_TIME).await;
@@ -109,7 +100,6 @@ impl ClusterClient {
         substitute
     }
 
-    /// Probe a node: whether it answers within this time.
     async fn answers(&self, address: SocketAddr, time: Duration) -> bool {
         // This connection carries no contents of files, which could delay the response.
         let to = Destination { address, node: None, lane: ConnectionKind::Renewal };

@@ -1,7 +1,7 @@
 //! What a client learns about its cluster: the members, their addresses, and the revoked certificates.
 //!
-//! A client starts with a few addresses, but nodes are replaced while a mount runs. So the client regularly asks a node
-//! for the [`Roster`], the list of members, and adds their addresses to its [list of nodes](super::nodes).
+//! A client starts with a few addresses, but nodes are replaced while a mount runs. So the client regularly asks for
+//! the [`Roster`].
 
 use super::{ClusterClient, Route, SendTo};
 use bytes::Bytes;
@@ -15,12 +15,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
 
-/// How long the client waits for the rosters of all nodes, after the node in use has sent an empty roster.
 const ROSTER_TIME: Duration = Duration::from_secs(1);
 
 impl ClusterClient {
-    /// Use the addresses of all members from now on, and refuse the revoked certificates. The client keeps its list of
-    /// nodes if no node answers, or if the answer yields no address at all.
+    /// Use the addresses of all members from now on, and refuse the revoked certificates.
     pub async fn learn_members(&self, deadline: Instant) {
         if let Ok(members) = self.members(deadline).await
             && !members.is_empty()
@@ -32,14 +30,13 @@ impl ClusterClient {
         }
     }
 
-    /// Fetch the revoked certificates from the node at this address, and refuse them from now on. Does nothing if the
-    /// node does not answer, or if this client uses no certificates.
+    /// Fetch the revoked certificates from this node, and refuse them from now on.
     pub async fn learn_revocations(&self, node: SocketAddr, deadline: Instant) {
         let Some(keys) = &self.inner.links.own.keys else { return };
         let learned = Box::pin(gossip::learn(&self.link_to(node), keys, LedgerPart::Revocations, deadline)).await;
         if learned.is_ok() {
-            // Save the revocations for later processes. That fails if the certificate directory is read-only, which
-            // does no harm: the next process fetches them again.
+            // This fails if the certificate directory is read-only, which does no harm: the next process fetches the
+            // revocations again.
             let _ = timeout_at(deadline.into(), keys.save_ledger()).await;
         }
     }
@@ -55,18 +52,14 @@ impl ClusterClient {
         self.cluster() == cluster || lineage::supersedes(self.cluster(), cluster)
     }
 
-    /// The connection for small requests to the node at this address.
     pub fn link_to(&self, address: SocketAddr) -> Link {
         self.inner.links.link(Destination { address, node: None, lane: ConnectionKind::Small })
     }
 
-    /// The [addresses](Self::addresses) of the members, as the first node that answers knows them.
     pub async fn members(&self, deadline: Instant) -> Result<BTreeMap<NodeId, SocketAddr>, Failure> {
         Ok(self.addresses(&self.roster(deadline).await?, deadline).await)
     }
 
-    /// The addresses of the members of this roster.
-    ///
     /// The client resolves host names itself, because a name may mean another address here than on the node. Members
     /// whose names do not resolve in time are missing, so the result must not be taken for the membership.
     pub async fn addresses(&self, roster: &Roster, deadline: Instant) -> BTreeMap<NodeId, SocketAddr> {
@@ -81,10 +74,7 @@ impl ClusterClient {
         join_all(lookups).await.into_iter().flatten().collect()
     }
 
-    /// The members that are witnesses, as the first node that answers knows them.
     pub async fn witnesses(&self, deadline: Instant) -> Result<Vec<NodeId>, Failure> {
-        // The response to `GetRoster` has two parts: the `Roster`, which does not say who is a witness, and a body with
-        // the ids of the witnesses, as 8 bytes each. `ask` would drop the body, so this uses `ask_of`.
         let body = self.ask_of(SendTo::AnyNode, |_| GetRoster {}, deadline).await?.body;
         let (ids, _) = body.as_chunks();
         Ok(ids.iter().copied().map(NodeId::from_le_bytes).collect())
@@ -97,8 +87,7 @@ impl ClusterClient {
             return Ok(roster);
         }
 
-        // A node that has just joined knows no member until it has copied the data. So ask all known nodes, and take
-        // the first roster that is not empty.
+        // A node that has just joined knows no member until it has copied the data.
         let addresses = self.inner.nodes.lock().all();
         let deadline = deadline.min(Instant::now() + ROSTER_TIME);
         let requests = addresses.into_iter().map(|address| async move {

@@ -19,12 +19,11 @@
 //! * A command is executed at most once, because all its tries have the same session and sequence number.
 //! * A failed call says what is known. If any try of a command may have been executed, the failure is
 //!   [`Failure::Unknown`]. After [`Failure::NoMajority`], the command will never be executed.
-//! * A command is not executed long after its program has died. The client sends a try only while the
-//!   [program that waits](caller) is alive, and the leader refuses an old try as *late*. To show its age, each try
-//!   carries the newest *cluster time* (the leader's clock) that the client has heard of. The refusal brings a newer
-//!   time for the next try.
-//! * A node that hangs does not block a call. A try has a time limit, and ends earlier if the node
-//!   [falls silent](liveness), or if a read finds that it [lags](lag).
+//! * A command is not executed long after its program has died. The client sends a try only while the [program that
+//!   waits](caller) is alive, and the leader refuses an old try as *late*. To show its age, each try carries the newest
+//!   *cluster time* that the client has heard of. The refusal brings a newer time for the next try.
+//! * A node that hangs does not block a call. A try has a time limit, and ends earlier if the node [falls
+//!   silent](liveness), or if a read finds that it [lags](lag).
 //! * A slow link makes no try fail. A read waits while responses arrive, and a command gets time for its body, and is
 //!   sent only when the [`pace`] has room for it.
 //!
@@ -65,7 +64,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep_until;
 
-/// How often a large command that was refused as late is repeated without its body, before the body is sent again.
+/// How often a large late command is repeated without its body, before the body is sent again.
 const TRIES_WITHOUT_BODY: u32 = 16;
 /// The client leaves a node at which the tries of one call have failed for this long.
 const STAY_TIME: Duration = Duration::from_millis(500);
@@ -74,16 +73,12 @@ const GRACE: Duration = Duration::from_millis(500);
 /// A large read is given up early only if its connection has delivered nothing for this long. That covers the resending
 /// of lost packets on a full link.
 const STALL_TIME: Duration = Duration::from_millis(1500);
-/// The first retry comes at once. The pause before each further one doubles, from the shortest to the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// Where a request goes.
 #[derive(Clone)]
 pub(super) enum Route {
-    /// To the node of this process, through memory.
     Local(Arc<dyn LocalNode>),
-    /// To the node at this address, over TCP.
     Remote(SocketAddr),
 }
 
@@ -94,24 +89,21 @@ pub(super) enum SendTo<'a> {
     Only(&'a Route),
 }
 
-/// How a call repeats its request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Retry {
-    /// The request is repeated even if an earlier try may have been executed. A try over TCP gets `TRY_TIME`, and the
-    /// time for its body.
+    /// The request is repeated even if an earlier try may have been executed.
     Normal,
     /// As `Normal`, and a try is also given up if its node [lags](lag). This is for reads of the tree.
     AlsoIfLagging,
     /// As `Normal`, but a try may take the whole time of the call. On a slow link, a second copy of a large request
     /// would only delay the first one.
     WithoutTryLimit,
-    /// The request is not repeated once a try may have been executed, because it takes long, or because a node would
-    /// execute it again.
+    /// For a request that takes long, or that a node would execute again.
     OnlyIfNotExecuted,
 }
 
 impl Retry {
-    /// Until when the node may work on a try that has `begun` at this time, in a call with this deadline.
+    /// Until when the node may work on a try.
     fn end_of_try(self, target: &Route, body: &Bytes, begun: Instant, deadline: Instant) -> Instant {
         match (target, self) {
             (Route::Remote(_), Retry::Normal | Retry::AlsoIfLagging) => {
@@ -122,17 +114,14 @@ impl Retry {
     }
 }
 
-/// The result of a successful call.
 pub(super) struct Answered<T> {
     pub(super) response: T,
     pub(super) body: Bytes,
     /// An earlier try may have been executed too.
     uncertain: bool,
-    /// The node that has responded.
     pub(super) from: Route,
 }
 
-/// What a call remembers from one try to the next.
 #[derive(Default)]
 struct CallProgress {
     /// Some try may have been executed.
@@ -145,9 +134,8 @@ struct CallProgress {
 }
 
 impl ClusterClient {
-    /// Send a request until a node answers it, or the time is up.
-    ///
-    /// `build_request` builds the request for each try, from the milliseconds that the node may take.
+    /// Send a request until a node answers it, or the time is up. `build_request` gets the milliseconds that the node
+    /// may take for a try.
     async fn call<C: Call>(
         &self,
         send_to: SendTo<'_>,
@@ -169,7 +157,6 @@ impl ClusterClient {
         mut place: Option<Place<'_>>,
         deadline: Instant,
     ) -> Result<Answered<C::Response>, Failure> {
-        // Giving up a try at a silent node helps only if the request may then be repeated at another node.
         let may_repeat_elsewhere = matches!(send_to, SendTo::AnyNode) && retry != Retry::OnlyIfNotExecuted;
         let is_read = retry == Retry::AlsoIfLagging;
         let is_large_command = C::IS_COMMAND && ConnectionKind::of(body) == ConnectionKind::Bulk;
@@ -181,9 +168,9 @@ impl ClusterClient {
             let until = retry.end_of_try(&target, body, begun, deadline);
 
             let heard_before_try = self.heard_time();
-            // A command names a cluster time as proof that its program was still alive at that time. So build the
-            // request first, which fixes the time, and check the program afterwards. In the other order, the program
-            // could die in between, and the leader would accept its command with a time from after its death.
+            // The cluster time in a command proves that its program was still alive at that time. So build the request
+            // first, and check the program afterwards. In the other order, the leader could accept a command with a
+            // time from after its program's death.
             let request = self.as_borrower(build_request(wait_ms(until)));
             if C::IS_COMMAND && caller::is_gone() {
                 break;
@@ -195,7 +182,7 @@ impl ClusterClient {
                     biased;
                     () = self.falls_silent(&target, lane), if may_repeat_elsewhere => {}
                     // The test for lag can be wrong, and must not interrupt a long read forever. So a call gives up at
-                    // most one try for lag: `Unknown` makes the call uncertain, which disables this branch.
+                    // most one try for lag, which makes the call uncertain.
                     () = self.falls_behind(&target), if is_read && !progress.uncertain => {}
                     else => std::future::pending().await,
                 }
@@ -218,9 +205,8 @@ impl ClusterClient {
                     }
                     return Ok(Answered { response, body, uncertain: progress.uncertain, from: target });
                 }
-                // The request needs an inode that is delegated to another client for write-behind, and not given back
-                // yet. The node is not at fault, so stay with it. The pause stays short, because during a longer pause
-                // the other client could get a new delegation.
+                // The node is not at fault, so stay with it. During a longer pause, the borrower could get a new
+                // delegation.
                 Err(TryError::Borrowed) if has_time_for_recall(deadline) => {
                     // Commands for other files must not wait for the delegation too.
                     place = None;
@@ -245,12 +231,6 @@ impl ClusterClient {
         Err(if progress.uncertain { Failure::Unknown } else { Failure::NoMajority })
     }
 
-    /// The node for the next try. The first of these that exists is chosen:
-    ///
-    /// 1. the node that `send_to` requires;
-    /// 2. the node that the last try has named;
-    /// 3. for a read, the *detour*: a substitute for the node of this process, which lags;
-    /// 4. the node in use.
     fn choose_node(&self, send_to: SendTo, retry: Retry, progress: &mut CallProgress) -> Option<Route> {
         if let SendTo::Only(required) = send_to {
             return Some(required.clone());
@@ -259,8 +239,7 @@ impl ClusterClient {
         progress.redirect.take().or(detour).or_else(|| self.target())
     }
 
-    /// Prepare the next try of a call after this error. `Err`: no further try can help, and the call ends with this
-    /// failure.
+    /// Prepare the next try after this error. `Err`: no further try can help.
     fn handle_error<C: Call>(
         &self,
         error: TryError,
@@ -270,35 +249,29 @@ impl ClusterClient {
         let may_have_changed = progress.uncertain && C::IS_COMMAND;
         match error {
             TryError::Unreadable { why } => return Err(Failure::Damaged(why)),
-            // A refusal says that nothing was changed. If an earlier try may have changed something, the call goes on
-            // instead (see the last arm).
+            // A refusal says that nothing was changed.
             TryError::Unsupported if !may_have_changed => return Err(Refusal::Unsupported.into()),
-            // The client's certificate does not allow the request. The response to a command has no way to say
-            // `Denied`, so this arm need not check `may_have_changed`.
+            // The response to a command has no way to say `Denied`, so this arm need not check `may_have_changed`.
             TryError::Denied => return Err(Refusal::NotPermitted.into()),
             // The node of this process has stopped, so this process is ending.
             TryError::Stopped { why } if matches!(target, Route::Local(_)) => {
                 return Err(if progress.uncertain { Failure::Unknown } else { Failure::Stopped(why) });
             }
-            // The call has no time left to wait for the delegation again.
             TryError::Borrowed => return Err(if may_have_changed { Failure::Unknown } else { Failure::Borrowed }),
 
             TryError::NotLeader { leader: Some((_, address)) } => progress.redirect = Some(Route::Remote(address)),
             TryError::NotLeader { leader: None } | TryError::Late => {}
             TryError::NoMajority | TryError::Unavailable(_) | TryError::Stopped { .. } => match target {
-                // The node of this process cannot be left. But if it is a witness, which lacks the contents of files,
-                // it names another node to try.
+                // The node of this process cannot be left. But a witness names another node to try.
                 Route::Local(server) => progress.redirect = server.data_node().map(Route::Remote),
                 Route::Remote(_) => self.leave(target),
             },
-            // `Unsupported` gets here only if the call is uncertain already.
             TryError::Unknown | TryError::Unsupported => progress.uncertain = true,
         }
         Ok(())
     }
 
-    /// After a failed try: leave its node if that node has hung, or keeps failing. One quick failure is no reason to
-    /// leave, because a healthy node ends a try when it learns of a new leader.
+    /// One quick failure is no reason to leave, because a healthy node ends a try when it learns of a new leader.
     fn leave_if_failing(&self, target: &Route, has_hung: bool, progress: &mut CallProgress) {
         let now = Instant::now();
         let failing_since = *progress.failing_since.get_or_insert(now);
@@ -309,22 +282,20 @@ impl ClusterClient {
         }
     }
 
-    /// The newest cluster time that a response has named.
     fn heard_time(&self) -> Option<fs::ClusterTime> {
         *self.inner.links.heard.lock()
     }
 
-    /// Whether the leader may have refused a try as late. The protocol has no response of its own for that refusal. It
-    /// arrives as `NotLeader` without a leader, as other failures do, but always brings a newer cluster time.
+    /// The refusal of a late try arrives as `NotLeader` without a leader, as other failures do, but always brings a
+    /// newer cluster time.
     fn may_be_late<T>(&self, tried: &Result<T, TryError>, heard_before_try: Option<fs::ClusterTime>) -> bool {
         matches!(tried, Err(TryError::NotLeader { leader: None })) && self.heard_time() > heard_before_try
     }
 
-    /// Repeat a large command that the leader has refused as late. On a slow link, sending the body takes so long that
-    /// each try with it could be late again. So the leader keeps the body, and these tries send only the command.
+    /// Repeat a large late command, whose body the leader has kept (see [`keelfs_protocol::BODY_DROPPED`]).
     ///
-    /// If the leader no longer has the body, or the tries stay late, this returns `NotLeader`. That error makes
-    /// [`ClusterClient::call`] try again, with the body.
+    /// If the leader no longer has the body, or the tries stay late, this returns `NotLeader`, so that
+    /// [`ClusterClient::call`] tries again with the body.
     async fn try_without_body<C: Call>(
         &self,
         target: &Route,
@@ -373,7 +344,6 @@ impl ClusterClient {
 
     // --- single tries
 
-    /// Send a request to one node, once. Returns the response and its body.
     async fn try_at<C: Call>(
         &self,
         target: &Route,
@@ -381,11 +351,10 @@ impl ClusterClient {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<(C::Response, Bytes), TryError> {
-        // A read names this client's session, so that the read does not end the client's own write-behind delegation.
         self.send_once::<C>(target, self.as_borrower(request), body, deadline).await
     }
 
-    /// As [`ClusterClient::try_at`], for a request that was made from a `C` by [`ClusterClient::as_borrower`].
+    /// As [`ClusterClient::try_at`], for a request from [`ClusterClient::as_borrower`].
     async fn send_once<C: Call>(
         &self,
         target: &Route,
@@ -414,19 +383,16 @@ fn has_hung(begun: Instant, until: Instant) -> bool {
     has_used_its_time && has_taken_long
 }
 
-/// Whether a call has time for another try that waits until a delegation is given back. A shorter try would probably
-/// time out, and the call would then report a missing majority instead of the delegation.
+/// A shorter try would probably time out, and the call would then report a missing majority instead of the delegation.
 fn has_time_for_recall(deadline: Instant) -> bool {
     Instant::now() + 2 * RECALL_TIME_MIN < deadline
 }
 
-/// The pause after so many failed tries: none after the first one, and then a doubling one.
 fn pause(failed_tries: u32) -> Duration {
     if failed_tries == 1 {
         return Duration::ZERO;
     }
-    // The second failure is followed by `PAUSE_MIN`, with no doubling. The limit of 10 only keeps the shift from
-    // overflowing: `PAUSE_MAX` is reached earlier.
+    // The limit of 10 only keeps the shift from overflowing.
     let doublings = (failed_tries - 2).min(10);
     PAUSE_MIN.saturating_mul(1 << doublings).min(PAUSE_MAX)
 }

@@ -1,9 +1,9 @@
-//! Which node a client asks.
+//! Which node a client asks: the *node in use*.
 //!
-//! The first address is the preferred one, usually the node on the client's own machine. When that node fails, the
+//! The first address is the *preferred* one, usually the node on the client's own machine. When that node fails, the
 //! client uses the next address. Some seconds later it returns to the preferred node, but only after that node has
-//! answered a test query. The node may hang with its connections open. Without the test, real requests would then go
-//! to that node after each return, and wait there until they time out.
+//! answered a test query. Otherwise real requests would time out after each return to a node that hangs with its
+//! connections open.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,17 +12,14 @@ use std::time::{Duration, Instant};
 /// How long after the preferred node has failed it is tested again.
 const TEST_AFTER: Duration = Duration::from_secs(5);
 
-/// The addresses of the nodes that a client can ask, and which of them is in use.
 #[derive(Clone, Debug)]
 pub(crate) struct Nodes {
     /// The addresses that the client was started with.
     given: Vec<SocketAddr>,
-    /// The given addresses and those of the members, in the order in which they are tried. The first is the preferred
-    /// one.
+    /// The given addresses and those of the members, in the order in which they are tried.
     addresses: Vec<SocketAddr>,
     /// The position in `addresses` of the address in use.
     position: usize,
-    /// When the preferred node last failed a request or a test.
     preferred_failed_at: Instant,
     /// The node that was used before the client returned to the preferred one. It is tried first if the preferred node
     /// fails again.
@@ -34,7 +31,6 @@ impl Nodes {
         Nodes { addresses: given.clone(), given, position: 0, preferred_failed_at: Instant::now(), alternative: None }
     }
 
-    /// The node to ask. `None`: there is no address.
     pub(crate) fn current(&self) -> Option<SocketAddr> {
         self.addresses.get(self.position).copied()
     }
@@ -71,8 +67,7 @@ impl Nodes {
     /// Use `substitute`, unless a request has already left the `failed` node.
     pub(super) fn replace(&mut self, failed: SocketAddr, substitute: SocketAddr) {
         if self.current() == Some(failed) {
-            // If `failed` is the preferred node, `leave` records the time of the failure. `leave` also moves on to the
-            // next node, which stays in use if `substitute` is not in the list.
+            // `leave` records when the preferred node has failed.
             self.leave(failed);
             self.position = self.position_of(substitute).unwrap_or(self.position);
         }
@@ -82,27 +77,24 @@ impl Nodes {
         self.addresses.iter().position(|known| *known == address)
     }
 
-    /// The preferred node, if it is time to test it.
     pub(super) fn preferred_due_for_test(&self) -> Option<SocketAddr> {
         let is_due = !self.is_using_preferred() && self.preferred_failed_at.elapsed() >= TEST_AFTER;
         if is_due { self.addresses.first().copied() } else { None }
     }
 
-    /// Record the result of a test of the preferred node. If that node `works`, it is used again.
     pub(super) fn return_if_working(&mut self, node: SocketAddr, works: bool) {
-        // During the test, the list or the node in use may have changed. The result then no longer applies.
+        // During the test, the list or the node in use may have changed.
         let still_applies = self.preferred_due_for_test() == Some(node);
         if works && still_applies {
             self.alternative = self.current();
             self.position = 0;
         } else {
-            // A result that no longer applies counts as a failure too, and only puts off the next test.
+            // A result that no longer applies only puts off the next test.
             self.preferred_failed_at = Instant::now();
         }
     }
 
-    /// Use the addresses of these members from now on, besides the given ones. The client stays at the node in use if
-    /// that node is still listed, and otherwise goes to the preferred node.
+    /// The client stays at the node in use if that node is still listed, and otherwise goes to the preferred node.
     pub(super) fn set_members(&mut self, members: &BTreeSet<SocketAddr>) {
         let current = self.current();
         self.addresses = in_order(&self.given, members);
@@ -118,11 +110,8 @@ impl Nodes {
     }
 }
 
-/// The order in which addresses are tried: the given addresses of members, then the other members, then the given
-/// addresses that belong to no member.
-///
-/// If no given address belongs to a member, the client reaches the nodes through other addresses than they use among
-/// themselves. Then the given addresses come first.
+/// The order in which addresses are tried. If no given address belongs to a member, the client reaches the nodes
+/// through other addresses than they use among themselves. Then the given addresses come first.
 fn in_order(given: &[SocketAddr], members: &BTreeSet<SocketAddr>) -> Vec<SocketAddr> {
     let (given_members, given_others): (Vec<_>, Vec<_>) = given.iter().partition(|address| members.contains(address));
     let learned = members.iter().filter(|address| !given.contains(address)).copied();

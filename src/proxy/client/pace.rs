@@ -16,7 +16,7 @@ use tokio::time::timeout_at;
 /// How long a command should be in flight at most. That is far below the time of a try, and below the age at which the
 /// leader refuses a command.
 const TARGET_TIME: Duration = Duration::from_secs(2);
-/// The range of the limit, in bytes. The last admitted command may exceed the limit, so a command of any size is sent.
+/// The last admitted command may exceed the limit, so a command of any size is sent.
 const LIMIT_MIN: u64 = 256 << 10;
 const LIMIT_MAX: u64 = 32 << 20;
 
@@ -94,7 +94,7 @@ impl Window {
         Some(self.delivered)
     }
 
-    /// Adapt the limit to a command that has taken this time, in which so many bytes were delivered.
+    /// The command has taken this time, in which so many bytes were delivered.
     fn adapt(&mut self, bytes: u64, time: Duration) {
         // A short time says little about the rate: a link may pass a burst at once. So the limit at most doubles.
         let fitting = (bytes as f64 * TARGET_TIME.div_duration_f64(time).min(2.0)) as u64;

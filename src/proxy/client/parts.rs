@@ -1,8 +1,4 @@
 //! The [`ClusterClient`]: how it is made, and what it knows about itself and the nodes.
-//!
-//! A client sends its requests to one node at a time, the *node in use*, and moves to another node if that one fails,
-//! falls silent or lags. A *call* is one request with all its tries. The [parent module](super) explains calls. A
-//! client inside the process of a node always uses that node, and needs no connection to it.
 
 use super::nodes::Nodes;
 use keelfs_fs as fs;
@@ -21,30 +17,22 @@ use tokio::sync::{Notify, watch};
 #[derive(Clone)]
 pub struct ClusterClient {
     pub(super) inner: Arc<ClientParts>,
-    /// The session in which this client has last asked for a delegation; 0 if it has never asked. With write-behind,
-    /// the cluster delegates inodes to a session, their *holder*, and a read of such an inode normally ends the
-    /// delegation. So this client's reads name the session, to show that they come from the holder itself.
+    /// The session in which this client has last asked for a delegation; 0: none. This client's reads name the session,
+    /// so that they do not recall its own delegation.
     pub(crate) borrower_session: Arc<AtomicU64>,
 }
 
-/// What the clones of a [`ClusterClient`] share. [`ClusterClient::for_session`] shares this too, but not
-/// `borrower_session`.
 pub(super) struct ClientParts {
     /// The node of this process. `None`: the client uses `nodes`.
     pub(super) local_node: Option<Arc<dyn LocalNode>>,
-    /// The known addresses of the nodes, and which node is in use.
     pub(super) nodes: Mutex<Nodes>,
-    /// The open connections, and the identity that this client presents on them.
     pub(super) links: Links,
-    /// Turns the host names of members into addresses.
     pub(super) resolver: Resolver,
-    /// Notified when a call has left its node for the next one, so that `liveness` checks the next node at once.
+    /// Notified when a call has left its node, so that `liveness` checks the next node at once.
     pub(super) node_changed: Arc<Notify>,
     /// The node that was last found [silent](super::liveness).
     pub(super) silent: watch::Sender<Option<SocketAddr>>,
-    /// Whether a test for [lag](super::lag) is running.
     pub(super) is_testing_lag: AtomicBool,
-    /// The node that such a test has last found as a substitute for a lagging node.
     pub(super) substitute: watch::Sender<Option<Substitute>>,
 }
 
@@ -55,7 +43,6 @@ pub(super) struct Substitute {
     pub(super) found: Instant,
 }
 
-/// Why a client has no node to connect to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("no address of a node was given: name at least one, as HOST:PORT")]
 pub struct NoAddress;
@@ -77,7 +64,6 @@ impl ClusterClient {
         if addresses.is_empty() {
             return Err(NoAddress);
         }
-        // Only a node has an id, and a `start` that describes its data directory.
         Ok(ClusterClient::from_parts(Identity { cluster, node: None, start: Start::default(), keys }, addresses, None))
     }
 
@@ -117,12 +103,10 @@ impl ClusterClient {
         self.inner.links.own.cluster
     }
 
-    /// The session that has last asked for a delegation; 0: none.
     pub(crate) fn borrower_session(&self) -> fs::SessionId {
         fs::SessionId(self.borrower_session.load(SeqCst))
     }
 
-    /// Add `borrower_session` to a query or a read, so that the request does not end this client's own delegation.
     pub(super) fn as_borrower(&self, request: impl Call) -> Request {
         request.into().with_borrower(self.borrower_session())
     }
@@ -150,7 +134,7 @@ impl ClusterClient {
         self.inner.local_node.as_ref()?.identity().node
     }
 
-    /// The node that is asked now. `None`: it is in this process.
+    /// The node in use. `None`: it is in this process.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.inner.nodes.lock().current()
     }

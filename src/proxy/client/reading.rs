@@ -1,18 +1,13 @@
-//! How a client reads a file while it has a *lease*: a node's promise to tell the client of all changes by others.
+//! How a client reads a file while it has a lease.
 //!
 //! The first of these sources that has the bytes serves the read:
 //!
 //! 1. the [cache](super::contents);
 //! 2. the cache again, after the [read-ahead](super::ahead) that is in flight for these bytes;
-//! 3. in the special case below, a read at the node that may be stale;
+//! 3. with a [`Baseline`], a read at the node that may be stale;
 //! 4. a linearizable read at the node of the lease.
 //!
-//! Step 3 spares a read the wait for this client's own write to other bytes of the file. For example, a database reads
-//! page 1, writes page 7, and reads page 3 before the write has its reply. A linearizable read would wait at the node
-//! until the write is durable. But thanks to the lease, the client knows that only page 7 has changed since the fetch
-//! of page 1. So every state of the node from that fetch on has the right page 3.
-//!
-//! Each read also returns a [`Head`]: the version and the size of the file.
+//! Step 3 spares a read the wait until this client's own write to other bytes of the file is durable.
 
 use super::ClusterClient;
 use super::cache::Cache;
@@ -27,8 +22,8 @@ use std::time::Instant;
 use tokio::time::timeout_at;
 
 impl ClusterClient {
-    /// Read a range under the lease. `None`: there is no lease, or its node has not sent the whole range, for example
-    /// because the file changes too often. The caller must then read without the lease.
+    /// `None`: there is no lease, or its node has not sent the whole range. The caller must then read without the
+    /// lease.
     pub(crate) async fn read_with_lease(
         &self,
         cache: &Arc<Cache>,
@@ -44,14 +39,14 @@ impl ClusterClient {
                 let _ = timeout_at(deadline.into(), join_all(fetches)).await;
                 read = cache.read(range, needs);
                 if read.is_none() {
-                    // The bytes that were read ahead are outdated or evicted already, so stop reading ahead for now.
+                    // The bytes that were read ahead are outdated or evicted already.
                     cache.ahead.forget(range);
                 }
             }
         }
 
-        // Steps 3 and 4. Step 3 may return an old `Head`, so it serves only callers that need just the bytes. Both
-        // futures are boxed because they are large, and a read from memory does not need them.
+        // Steps 3 and 4. Step 3 may return an old `Head`. Both futures are boxed because they are large, and a read
+        // from memory does not need them.
         if read.is_none() && needs == Needs::Bytes {
             read = Box::pin(self.fetch_unchanged(cache, range, deadline)).await;
         }
@@ -60,34 +55,29 @@ impl ClusterClient {
             None => Box::pin(self.fetch(cache, range, deadline)).await?,
         };
 
-        // If this read continues a sequence, fetch the next windows of the file in the background.
         if let Ok((head, _)) = &result {
             cache.ahead.follow_read(range, head.size, |window| self.fetch_window(cache, window, needs));
         }
         Some(result)
     }
 
-    /// Read a range at the node of the lease, perhaps with the bytes around it, and cache what the node allows. `None`:
-    /// as for [`ClusterClient::read_with_lease`].
+    /// Step 4. It may fetch the bytes around the range too.
     async fn fetch(
         &self,
         cache: &Cache,
         range: FileRange,
         deadline: Instant,
     ) -> Option<Result<(Head, Bytes), Refusal>> {
-        // `fill` records the node of the lease, and when the request began. The cache needs that time to tell which
-        // changes outdate the response.
         let fill = cache.begin_fill()?;
         let fetched = cache.range_to_fetch(range);
         let request = |wait_ms| LeasedRead { range: fetched, wait_ms };
         let (leased, bytes) = self.ask_at(fill.node, request, deadline).await?;
         let LeasedHead { head, dependencies } = match leased {
             Ok(leased) => leased,
-            // The file has changed while the node was reading it. The caller's read without the lease tries again.
+            // The caller's read without the lease tries again.
             Err(Refusal::VersionMismatch { .. }) => return None,
             Err(refusal) => return Some(Err(refusal)),
         };
-        // The bytes may be cached until a change touches one of their dependencies. `None`: they must not be cached.
         if let Some(dependencies) = dependencies {
             cache.store_bytes(fill, fetched, head, &bytes, &dependencies);
         }
@@ -96,12 +86,7 @@ impl ClusterClient {
         (part.len() == range.bytes_in(head)).then_some(Ok((head, part)))
     }
 
-    /// Fetch bytes of a file while a write of this client to other bytes is in flight. [`ClusterClient::fetch`] would
-    /// wait until that write is durable.
-    ///
-    /// The [`Baseline`] is an earlier fetch from the file, since which no change has touched the wanted bytes. So these
-    /// bytes are the same in every state from the baseline on, and the node need not wait for the newest state. `None`:
-    /// there is no baseline, or the node has not sent the whole range.
+    /// Step 3. `None`: there is no baseline, or the node has not sent the whole range.
     async fn fetch_unchanged(&self, cache: &Cache, range: FileRange, deadline: Instant) -> Option<(Head, Bytes)> {
         let Baseline { fill, version, dependencies } = cache.baseline(range)?;
         let fetched = cache.range_to_fetch(range);
@@ -111,13 +96,12 @@ impl ClusterClient {
         let head = answer.ok().filter(|head| head.version >= version)?;
         cache.store_bytes(fill, fetched, head, &bytes, &dependencies);
         let part = part_of(&bytes, fetched, range);
-        // Accept only the full length. A shorter part would tell the caller that the file ends there, but the write in
-        // flight may have extended the file.
+        // A shorter part would tell the caller that the file ends there, but the write in flight may have extended the
+        // file.
         (part.len() == range.length as usize).then_some((head, part))
     }
 
-    /// Start a task that reads a window, a range ahead of a sequential reader, into the cache. The returned future
-    /// waits for that task. `None`: the first byte of the window is cached already, or there is no lease.
+    /// Start a task that reads a window into the cache. `None`: its first byte is cached already, or there is no lease.
     fn fetch_window(&self, cache: &Arc<Cache>, window: FileRange, needs: Needs) -> Option<BoxFuture<'static, ()>> {
         let fill = cache.begin_fill()?;
         if cache.has_byte(window.ino, window.offset, needs) {
@@ -139,7 +123,7 @@ impl ClusterClient {
     }
 }
 
-/// The bytes of the range `wanted`, as far as they are among the `bytes` that were read for the range `fetched`.
+/// The part of `wanted` that is among the `bytes` of the range `fetched`.
 fn part_of(bytes: &Bytes, fetched: FileRange, wanted: FileRange) -> Bytes {
     let position = |offset: u64| (offset - fetched.offset).min(bytes.len() as u64) as usize;
     bytes.slice(position(wanted.offset)..position(wanted.end()))

@@ -1,13 +1,7 @@
 //! A method of [`ClusterClient`] for each request that the proxy sends to the nodes.
 //!
-//! A *try* sends a request once, to one node. Most methods make a [*call*](super), which repeats tries until its
-//! deadline. Each method chooses how ([`Retry`]).
-//!
-//! The methods at the end make a single try. Either their caller can do without the response, or they concern a
-//! *lease*: one node's permission to cache its answers for a short time. No other node could respond about that lease.
-//!
-//! Each try tells the node how many milliseconds the client will wait, `wait_ms`. So a call takes a function that
-//! builds the request from that number.
+//! Most methods make a call. Those at the end make a single try: either their caller can do without the response, or
+//! they concern a lease, about which no other node could respond.
 
 use super::pace::Place;
 use super::parts::ClusterClient;
@@ -22,7 +16,6 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 impl ClusterClient {
-    /// Have a command executed. The request already has its session and its sequence number.
     pub(crate) async fn submit(
         &self,
         request: &fs::Request,
@@ -32,7 +25,6 @@ impl ClusterClient {
         self.submit_paced(request, body, None, deadline).await
     }
 
-    /// As [`ClusterClient::submit`], for a command that may have a place among those in flight.
     pub(crate) async fn submit_paced(
         &self,
         request: &fs::Request,
@@ -40,24 +32,18 @@ impl ClusterClient {
         place: Option<Place<'_>>,
         deadline: Instant,
     ) -> Result<Executed, Failure> {
-        // A command that was delayed on its way must usually not be executed any more. So each try says when it was
-        // sent: `heard` is the newest time of the cluster's clock that any response has named. The leader refuses the
-        // try if that time is too old. A command that does no harm if it is late carries no time.
+        // Without a cluster time, the leader never refuses the command as late.
         let is_harmless = request.command.delivery().if_late == fs::IfLate::Harmless;
         let build_request = |wait_ms| {
             let submit = Submit { request: request.clone(), wait_ms };
             let heard = if is_harmless { None } else { self.heard_time() };
-            // The pair is sent as the request `TimelySubmit` if it has a time, and otherwise as `Submit`.
             (submit, heard)
         };
         let Answered { response, uncertain, .. } =
             self.call_paced(SendTo::AnyNode, Retry::Normal, build_request, body, place, deadline).await?;
-        // `uncertain`: an earlier try may have been executed, so a refusal does not prove that nothing was changed.
-        // Both this client and the node can report such a try.
         Ok(Executed { outcome: response.outcome, uncertain: uncertain || response.uncertain })
     }
 
-    /// Send queued entries of write-behind. `body` is the concatenation of their bodies.
     pub(crate) async fn flush(
         &self,
         flush: &Flush,
@@ -69,7 +55,6 @@ impl ClusterClient {
         Ok(*answered.response?)
     }
 
-    /// Run a query at any node, without the cache.
     pub(crate) async fn query(
         &self,
         query: &Query,
@@ -81,7 +66,7 @@ impl ClusterClient {
         answer.map_err(Failure::Refused)
     }
 
-    /// Read at most [`READ_BYTES_MAX`] bytes of a file at any node, without the cache.
+    /// Read at most [`READ_BYTES_MAX`] bytes.
     pub(crate) async fn read(
         &self,
         range: FileRange,
@@ -102,8 +87,6 @@ impl ClusterClient {
         Ok(self.ask_of(SendTo::AnyNode, request, deadline).await?.response)
     }
 
-    /// As [`ClusterClient::ask`], with a choice of the node. Also returns the body of the response, and the node that
-    /// has responded.
     pub(crate) async fn ask_of<C: Call>(
         &self,
         send_to: SendTo<'_>,
@@ -113,8 +96,7 @@ impl ClusterClient {
         without_unknown(self.call(send_to, Retry::Normal, request, &Bytes::new(), deadline).await)
     }
 
-    /// As [`ClusterClient::ask_of`], for a read of the tree. Any node can answer such a read, so the call moves to
-    /// another node if the one in use lags.
+    /// For a read of the tree: the call moves to another node if the one in use lags.
     pub(crate) async fn ask_tree<C: Call>(
         &self,
         request: impl Fn(u32) -> C,
@@ -139,21 +121,17 @@ impl ClusterClient {
         self.send_once::<C>(&Route::Remote(node), request, &Bytes::new(), until).await.ok()
     }
 
-    /// Ask the node in use whether this session holds no lock, delegation or deleted file. An idle mount then renews
-    /// the session less often. `false` also if the node cannot tell, or does not respond.
+    /// Whether this session holds no lock, delegation or orphan. `false` also if the node cannot tell, or does not
+    /// respond.
     pub(crate) async fn may_idle(&self, session: fs::SessionId) -> bool {
         let Some(node) = self.address() else { return false };
-        // A node whose state is older than `heard` may lack this client's last commands, and so answers `false`.
         let Some(heard) = self.heard_time() else { return false };
         let answer = self.ask_at(node, |_| MayRest { session, heard }, Instant::now() + LEASED_REQUEST_TIME).await;
         answer.is_some_and(|(may_idle, _)| may_idle)
     }
 
-    /// Renew the lease with the number `lease`, and wait for the next *invalidation*, which tells the cache what has
-    /// changed. `dropped` is the log index up to which the cache has applied the invalidations.
-    ///
-    /// With the `LeaseCost`, the client works out how much its lease delays the changes of other clients. A node of an
-    /// earlier release sends none.
+    /// Renew a lease, and wait for the next invalidation. `dropped` is the log index up to which the cache has applied
+    /// the invalidations. A node of an earlier release sends no `LeaseCost`.
     pub(crate) async fn renew_lease(
         &self,
         node: SocketAddr,
@@ -165,7 +143,7 @@ impl ClusterClient {
         Ok((renewal, codec::decode("cost", &body).ok()))
     }
 
-    /// Give back the lease with the number `lease`. If that fails, the lease runs out by itself.
+    /// If this fails, the lease runs out by itself.
     pub(crate) async fn give_lease_back(&self, node: SocketAddr, lease: u64) {
         let _ = self.ask_about_lease(node, RenewLease { client: lease, dropped: None }).await;
     }
@@ -176,8 +154,8 @@ impl ClusterClient {
         self.inner.links.ask(to, request, Bytes::new(), deadline).await
     }
 
-    /// Read a range ahead, at the node of the lease. This uses the connection for much data, so that small requests
-    /// need not wait. `None`: the try has failed, or the read was refused.
+    /// This uses the connection for much data, so that small requests need not wait. `None`: the try has failed, or the
+    /// read was refused.
     pub(crate) async fn read_ahead(&self, node: SocketAddr, range: FileRange) -> Option<(LeasedHead, Bytes)> {
         let to = Destination { address: node, node: None, lane: ConnectionKind::Bulk };
         let request = self.as_borrower(LeasedRead { range, wait_ms: wait_ms(Instant::now() + LEASED_REQUEST_TIME) });
@@ -188,8 +166,7 @@ impl ClusterClient {
     }
 }
 
-/// Turn `Unknown` into `NoMajority`, for a request that changes nothing. `Unknown` means that a try may have changed
-/// something, and `NoMajority` that nothing was changed. For such a request, the latter is always true.
+/// For a request that changes nothing: `Unknown` would say that a try may have changed something.
 pub(super) fn without_unknown<T>(result: Result<T, Failure>) -> Result<T, Failure> {
     result.map_err(|failure| if failure == Failure::Unknown { Failure::NoMajority } else { failure })
 }

@@ -1,7 +1,7 @@
-//! A view: the tree as of one log entry, while other clients continue to change it. A backup reads from a view.
+//! The client's side of a view.
 //!
-//! One node keeps that state for the client ([`keelfs_protocol::KeepView`]), so only this node can answer. It
-//! ends the view when it restarts, when the client is silent for too long, or when a full disk needs the space.
+//! Only the node that keeps the view can answer. It ends the view when it restarts, when the client is silent for too
+//! long, or when a full disk needs the space.
 
 use super::{Answered, ClusterClient, Route, SendTo};
 use bytes::{Bytes, BytesMut};
@@ -9,15 +9,13 @@ use keelfs_fs::{Answer, Ino, LogIndex, Query, Refusal};
 use keelfs_protocol::{EndView, Failure, FileRange, QueryView, ReadView};
 use std::time::{Duration, Instant};
 
-/// How long the request to end a view may take. If it fails, the node ends the view later by itself.
+/// If the request to end a view fails, the node ends the view later by itself.
 const END_TIME: Duration = Duration::from_secs(1);
 
-/// A state that a node keeps for this client. Once the node has ended the view, all calls are refused as
-/// `SessionEnded`.
+/// Once the node has ended the view, all calls are refused as `SessionEnded`.
 pub struct View {
     pub(crate) client: ClusterClient,
     pub(crate) node: Route,
-    /// The last log entry that the state reflects. Requests name the view by this index.
     pub(crate) at: LogIndex,
 }
 
@@ -35,7 +33,7 @@ impl View {
     /// Up to `length` bytes of a file from `offset`. The result is shorter only at the end of the file.
     pub async fn read(&self, ino: Ino, offset: u64, length: u32, deadline: Instant) -> Result<Bytes, Failure> {
         let mut bytes = BytesMut::new();
-        // One response has a limited size, so a large read takes several requests. Each gets the whole time.
+        // A large read takes several requests. Each gets the whole time.
         let time = deadline.saturating_duration_since(Instant::now());
         loop {
             let rest = FileRange { ino, offset: offset + bytes.len() as u64, length: length - bytes.len() as u32 };
@@ -43,8 +41,6 @@ impl View {
             let Answered { response, body, .. } =
                 self.client.ask_of(SendTo::Only(&self.node), request, Instant::now() + time).await?;
 
-            // `head` has the size of the file, and so tells how many bytes of `rest` exist. These bytes were
-            // `missing` before this response, and `body` must bring some or all of them.
             let head = response?;
             let missing = rest.bytes_in(head);
             let makes_no_progress = body.is_empty() && missing > 0;
@@ -65,14 +61,13 @@ impl View {
 
     /// Keep the view alive although nothing is read from it. Fails only if the node says that the view has ended.
     pub async fn renew(&self, deadline: Instant) -> Result<(), Failure> {
-        // Any request shows the node that the client is still there. The answer does not matter.
+        // Any request shows the node that the client is still there.
         match self.query(Query::Usage, deadline).await {
             Err(ended @ Failure::Refused(Refusal::SessionEnded)) => Err(ended),
             _ => Ok(()),
         }
     }
 
-    /// Tell the node that the view is no longer needed.
     pub async fn end(&self) {
         let end = |_| EndView { at: self.at };
         let _ = self.client.ask_of(SendTo::Only(&self.node), end, Instant::now() + END_TIME).await;

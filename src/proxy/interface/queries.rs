@@ -1,16 +1,11 @@
-//! How a *front end* (a mount, the library or the gateway) runs queries.
+//! How a front end runs queries.
 //!
 //! A linearizable query gets its answer from the first of these sources that has one:
 //!
-//! 1. Write-behind (`behind`), if it is on. The cluster then *delegates* inodes to this client, which changes its own
-//!    copies of them. These *queued changes* have completed here, but may not have reached the cluster.
-//! 2. The cache. It is valid while the client has a *lease*: a node's promise, for a short time, to tell the client of
-//!    each change before the change completes.
-//! 3. The node of that lease, whose answer may then be cached.
+//! 1. The shadow of write-behind.
+//! 2. The cache.
+//! 3. The node of the lease, whose answer may then be cached.
 //! 4. Any node. That answer is just as fresh, but is not cached.
-//!
-//! Some methods return a boxed future and are `#[inline(never)]`. Otherwise their large futures would be compiled again
-//! in each crate that awaits them.
 
 use crate::client::Answered;
 use crate::{Proxy, View};
@@ -31,7 +26,7 @@ impl Proxy {
         }
     }
 
-    /// Run a linearizable query: the answer reflects every command that completed before this call began.
+    /// Run a linearizable query.
     #[inline(never)]
     pub fn query(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Result<Answer, Failure>> {
         match self.behind.get() {
@@ -40,7 +35,7 @@ impl Proxy {
         }
     }
 
-    /// The cluster's answer, which may lack queued changes: under the lease if possible, and otherwise from any node.
+    /// The cluster's answer, which may lack queued changes.
     fn query_cluster(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
             // No cache keeps the answer for `statfs`. So a monitoring agent that asks for nothing else needs no lease.
@@ -55,8 +50,8 @@ impl Proxy {
         })
     }
 
-    /// Answer from the cache, or else ask the node of the lease and cache its answer. The node may take `wait_ms_max`.
-    /// `None`: there is no lease, or its node has not answered.
+    /// Answer from the cache, or else ask the node of the lease. `None`: there is no lease, or its node has not
+    /// answered.
     async fn leased_query(
         &self,
         query: &Query,
@@ -75,26 +70,22 @@ impl Proxy {
         Some(leased.answer)
     }
 
-    /// Get an answer into the cache, because it may be needed soon. The result may lack queued changes.
-    ///
-    /// A query about an inode that is delegated to another client normally *recalls* the delegation, which makes that
-    /// client give its inodes back. A prefetch is only a guess, so it recalls nothing, and returns `None` instead.
+    /// Get an answer into the cache, because it may be needed soon. The result may lack queued changes. A prefetch is
+    /// only a guess, so it recalls no delegation, and returns `None` instead.
     #[inline(never)]
     pub fn prefetch(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Option<Answer>> {
-        // A node starts no recall for a request that can wait less than `RECALL_TIME_MIN`, so stay just below that.
+        // A node starts no recall for a request that can wait less than `RECALL_TIME_MIN`.
         let wait_ms = RECALL_TIME_MIN.as_millis() as u32 - 1;
         Box::pin(async move { self.leased_query(&query, wait_ms, deadline).await?.ok() })
     }
 
-    /// As [`Proxy::query`], but always from the cluster, and without relying on leases: a majority first confirms that
-    /// the leader still leads. The answer may lack queued changes.
+    /// As [`Proxy::query`], but with [`Freshness::Confirmed`]. The answer may lack queued changes.
     pub async fn confirmed_query(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
         self.shared.client.query(&query, Freshness::Confirmed, deadline).await
     }
 
-    /// Query the state of the nearest node, however old it is. Use this if a stale answer does no harm: because the
-    /// following command checks it again (as `Unlink` does with its `expected` inode), or because the user of a mount
-    /// has chosen stale reads.
+    /// Query the state of the nearest node, however old it is. Use this if the following command checks the answer
+    /// again, or if the user has chosen stale reads.
     pub async fn peek(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
         if let Some(answer) = self.cached(&query) {
             return Ok(answer?);
@@ -102,17 +93,15 @@ impl Proxy {
         self.shared.client.query(&query, Freshness::Nearest, deadline).await
     }
 
-    /// How much can be stored, and how much of that is free, for `statfs(2)`.
     pub async fn capacity(&self, deadline: Instant) -> Result<Capacity, Failure> {
         self.shared.client.ask(|wait_ms| GetCapacity { wait_ms }, deadline).await
     }
 
-    /// Have a node keep its current state, so that the whole tree can be read as of one log entry. That state reflects
-    /// every completed command. `None`: the node has too many views. Refused as `Unsupported` by nodes of earlier
-    /// releases.
+    /// Have a node keep a view that reflects every completed command. `None`: the node has too many views. Refused as
+    /// `Unsupported` by nodes of earlier releases.
     pub async fn view(&self, deadline: Instant) -> Result<Option<View>, Failure> {
         let client = self.shared.client.clone();
-        // `ask_tree` moves to another node if the one in use lags. Only the node that has answered has the view.
+        // Only the node that has answered has the view.
         let Answered { response, from: node, .. } = client.ask_tree(|wait_ms| KeepView { wait_ms }, deadline).await?;
         Ok(response.map(|at| View { client, node, at }))
     }

@@ -1,9 +1,7 @@
-//! How a *front end* (a mount, the library or the gateway) reads files.
+//! How a front end reads files.
 //!
-//! With write-behind (`behind`), a write completes in memory, and is *queued* to be sent later. But the bytes of a read
-//! come from the cache or from a node. So a read first waits until the cluster has the queued changes that may alter
-//! its bytes. It then reads under the client's lease if possible, which allows caching, and otherwise from any node. A
-//! large read takes several requests, whose bytes must all be of one version of the file.
+//! The bytes come from the cache or from a node, never from the shadow. So a read first waits until the cluster has the
+//! queued changes that may alter its bytes.
 
 use crate::Proxy;
 use crate::client::contents::Needs;
@@ -18,14 +16,11 @@ impl Proxy {
     /// end of the file.
     pub async fn read(&self, ino: Ino, offset: u64, length: u32, deadline: Instant) -> Result<Bytes, Failure> {
         let range = FileRange { ino, offset, length };
-        // The version and the size of the file (its `Head`) are not returned, so only the bytes need to be current.
         let read = || self.read_cluster(range, Freshness::Linearizable, Needs::Bytes, deadline);
         if let Some(behind) = self.behind.get() {
-            // The cluster lacks the queued changes. If none of them alters these bytes, try to read without waiting.
             if behind.may_pass_queue(range) {
                 let (_, bytes) = read().await?;
-                // A short read has found the end of the file, which a queued write may have moved. Then the read is
-                // repeated below, after the cluster has the queued changes.
+                // A short read has found the end of the file, which a queued write may have moved.
                 if bytes.len() == length as usize {
                     return Ok(bytes);
                 }
@@ -37,10 +32,7 @@ impl Proxy {
     }
 
     /// As [`Proxy::read`], with a choice of freshness. Also returns the version and size of the file. All bytes are of
-    /// that version, even if they came in several responses. If the file changes during each attempt, this is refused
-    /// as `VersionMismatch`.
-    ///
-    /// The large future is boxed and this function is never inlined, so that other crates do not compile it again.
+    /// that version. If the file changes during each attempt, this is refused as `VersionMismatch`.
     #[inline(never)]
     pub fn read_as(
         &self,
@@ -58,8 +50,7 @@ impl Proxy {
         })
     }
 
-    /// Read what the cluster has, regardless of queued changes: under the lease if possible, and otherwise from any
-    /// node. Boxed and never inlined for the same reason as `read_as`.
+    /// Read what the cluster has, regardless of queued changes.
     #[inline(never)]
     fn read_cluster(
         &self,
@@ -78,10 +69,8 @@ impl Proxy {
                 }
             }
 
-            // The read under the lease was impossible, or has failed. A read from any node is as fresh, but uncached.
-            //
-            // Try again while the file changes during the read, but only for half of the time. Otherwise the last
-            // attempt would run into the deadline, and the error would blame the cluster instead of the changing file.
+            // Retry only for half of the time. Otherwise the last attempt would run into the deadline, and the error
+            // would blame the cluster instead of the changing file.
             let retry_until = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
             loop {
                 // The future is boxed because it is large, and a read from memory does not need it.
@@ -112,11 +101,10 @@ impl Proxy {
         let mut bytes = BytesMut::from(&first[..]);
         while bytes.len() < wanted {
             let offset = range.offset + bytes.len() as u64;
-            // `bytes.len()` is below `wanted`, the part of the range before the end of the file, so this is positive.
             let length = range.length - bytes.len() as u32;
             let rest = FileRange { ino: range.ino, offset, length };
             let (next_head, more) = self.shared.client.read(rest, freshness, Instant::now() + time).await?;
-            // An unchanged file has more bytes here. An empty response is refused too, or the loop would never end.
+            // An empty response is refused too, or the loop would never end.
             if next_head != head || more.is_empty() {
                 return Err(Refusal::VersionMismatch { current: next_head.version }.into());
             }

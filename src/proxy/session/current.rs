@@ -1,7 +1,7 @@
 //! The session that a proxy has now.
 //!
-//! The first command opens a session. If the cluster ends that session, for example after a long partition, the next
-//! command opens a new one. A proxy has at most one session at a time, and none after it was closed.
+//! The first command opens a session. If the cluster ends that session, the next command opens a new one. A proxy has
+//! at most one session at a time, and none after it was closed.
 
 use super::Session;
 use crate::ask::typed;
@@ -16,22 +16,18 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
 
-/// How long the registration of a mount may take.
 const REGISTRATION_TIME: Duration = Duration::from_secs(2);
 
-/// The session that a proxy has now, if any.
 pub(crate) struct CurrentSession {
     client: ClusterClient,
-    /// Describes the session to people.
     pub(crate) label: String,
-    /// What a mount tells the cluster about itself. Other proxies leave this unset.
+    /// Set only for a mount.
     pub(crate) mount: OnceLock<MountProfile>,
     state: Mutex<SessionState>,
     /// Held while a session is being opened, so that only one is.
     opening: tokio::sync::Mutex<()>,
 }
 
-/// Whether a proxy has a session.
 #[derive(Clone, Default)]
 pub(crate) enum SessionState {
     /// No command has needed a session yet.
@@ -40,7 +36,6 @@ pub(crate) enum SessionState {
     Live(Arc<Session>),
     /// The last session has ended, and no new one is open yet.
     Ended,
-    /// The proxy is closed.
     Closed,
 }
 
@@ -55,9 +50,8 @@ impl CurrentSession {
         if let Some(session) = self.live()? {
             return Ok(session);
         }
-        // After a timeout here, the caller's command was never sent. `NoMajority` says that nothing was changed.
+        // The caller's command was never sent, and `NoMajority` says that nothing was changed.
         let _opening = timeout_at(deadline.into(), self.opening.lock()).await.map_err(|_| Failure::NoMajority)?;
-        // Another call may have opened a session while this one waited for the lock.
         if let Some(session) = self.live()? {
             return Ok(session);
         }
@@ -66,8 +60,7 @@ impl CurrentSession {
         tracing::info!("opened session {}", session.id.0);
         self.register_mount(&session).await;
 
-        // The proxy may have been closed while the session was being opened. Nobody then renews the new session, so the
-        // cluster ends it.
+        // If the proxy was closed meanwhile, nobody renews the new session, so the cluster ends it.
         match &mut *self.state.lock() {
             SessionState::Closed => Err(closed()),
             state => {
@@ -81,18 +74,13 @@ impl CurrentSession {
         let request = Request::sessionless(Command::OpenSession { label: self.label.clone() });
         match self.client.submit(&request, &Bytes::new(), deadline).await {
             Ok(Executed { outcome, .. }) => typed(outcome?).map(Session::new),
-            // A session may have been opened. But the caller asks about its own command, which needs the session and
-            // was never sent. So the failure must say that nothing was changed.
+            // A session may have been opened, but the caller's own command was never sent.
             Err(Failure::Unknown) => Err(Failure::NoMajority),
             Err(failure) => Err(failure),
         }
     }
 
-    /// Tell the cluster that this session belongs to a mount, so that the session outlasts a longer silence. Does
-    /// nothing if the proxy is no mount, or if the session is registered already.
-    ///
-    /// While some nodes run an earlier release, the cluster may refuse the command. So the task that keeps the session
-    /// alive calls this again after each `KeepAlive`.
+    /// Tell the cluster that this session belongs to a mount, so that the session outlasts a longer silence.
     pub(crate) async fn register_mount(&self, session: &Arc<Session>) {
         let Some(profile) = self.mount.get() else { return };
         if session.is_registered.load(Relaxed) {
@@ -106,9 +94,8 @@ impl CurrentSession {
         let has_succeeded = matches!(executed, Ok(Executed { outcome: Ok(_), .. }));
         session.is_registered.store(has_succeeded, Relaxed);
 
-        // Dropping `sequence` would mean that this command may still arrive. Later lock commands would then wait until
-        // it cannot, because it might be an unlock. A late registration does no harm, so complete the sequence number
-        // even if the outcome is unknown.
+        // A late registration does no harm, so complete the number even if the outcome is unknown. Otherwise later lock
+        // commands would wait.
         sequence.complete();
     }
 
@@ -116,7 +103,6 @@ impl CurrentSession {
         self.state.lock().clone()
     }
 
-    /// The open session, if there is one. Fails if the proxy is closed.
     fn live(&self) -> Result<Option<Arc<Session>>, Failure> {
         match &*self.state.lock() {
             SessionState::Live(session) => Ok(Some(session.clone())),
@@ -125,7 +111,7 @@ impl CurrentSession {
         }
     }
 
-    /// Record that this session has ended, unless that is known already. `open_inodes` is for the error message.
+    /// `open_inodes` is for the error message.
     pub(crate) fn mark_ended(&self, session: &Session, open_inodes: usize) {
         let mut state = self.state.lock();
         if matches!(&*state, SessionState::Live(live) if live.id == session.id) {

@@ -1,13 +1,10 @@
 //! The task that keeps a proxy's session alive, and answers the cluster's questions about orphans and open files.
 //!
-//! The cluster ends a session that stays silent. So this task regularly sends the command `KeepAlive`, a *renewal*. The
-//! same command reports unused *orphans*: deleted files that the cluster keeps because a program may have them open.
-//! For example, another mount deletes a file. Within a second, this task learns the orphan's number from its node
-//! (`GetOrphans`), finds that no program here has it open, and sends a `KeepAlive` with that inode. When all sessions
-//! have done so, the cluster frees the file.
+//! The task regularly sends the command `KeepAlive`, a *renewal*, which also reports unused orphans. For example,
+//! another mount deletes a file. Within a second, this task learns the orphan's number from its node, finds that no
+//! program here has it open, and sends a `KeepAlive` with that inode.
 //!
-//! The node sends the orphans in pages, ordered by inode number. A *pass* goes through all pages, with one round of the
-//! loop in [`run`] for each page.
+//! The node sends the orphans in pages, ordered by inode number. A *pass* goes through all pages.
 
 use super::current::SessionState;
 use super::shared::ProxyParts;
@@ -21,22 +18,21 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How often the task asks its node for orphans. If there are some, it goes through all of them without a pause: each
-/// orphan takes memory and disk space until it is reported, and many files may be deleted in a second.
+/// The pause between two passes. A pass itself has no pauses: each orphan takes memory and disk space until it is
+/// reported, and many files may be deleted in a second.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
-/// How long the request for orphans may take. The renewal waits for that request.
+/// The renewal waits for the request for orphans.
 const ORPHANS_TIME: Duration = Duration::from_secs(2);
 
-/// A page of the node's list of orphans. Orphans in use stay in that list, so requests that always began at the start
-/// might never reach the later orphans.
+/// Orphans in use stay in the node's list, so requests that always began at the start might never reach the later
+/// orphans.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Page {
-    /// The page that begins a new pass.
     First,
     After(Ino),
 }
 
-/// Keep the session of this proxy alive until the proxy is closed or dropped.
+/// Runs until the proxy is closed or dropped.
 pub(crate) async fn run(proxy: Weak<ProxyParts>) {
     let mut last_renewal = Instant::now();
     let mut next_page = Page::First;
@@ -46,8 +42,8 @@ pub(crate) async fn run(proxy: Weak<ProxyParts>) {
         }
         let Some(shared) = proxy.upgrade() else { return };
 
-        // If there is no session, the renewal below opens one. A proxy with inodes in use needs a session, or else the
-        // cluster would free a deleted file without asking this proxy. So the first session can wait for the first use.
+        // If there is no session, the renewal below opens one. A proxy needs a session as soon as it has inodes in use,
+        // or else the cluster would free a deleted file without asking it.
         let open_inodes = shared.opens.lock().len();
         let session = match shared.current.state() {
             SessionState::Closed => return,
@@ -56,7 +52,6 @@ pub(crate) async fn run(proxy: Weak<ProxyParts>) {
             SessionState::Live(session) => Some(session.id),
         };
 
-        // With a session, a renewal is sent only if there are orphans to report, or if it is time.
         let mut unused = Vec::new();
         if let Some(session) = session {
             (unused, next_page) = shared.unused_orphans(session, next_page, Instant::now() + ORPHANS_TIME).await;
@@ -65,15 +60,13 @@ pub(crate) async fn run(proxy: Weak<ProxyParts>) {
             }
         }
 
-        // `is_active` tells whether the session was used since its last renewal. So clear the flag for this renewal.
-        // Any command other than `KeepAlive` sets it again.
         shared.is_active.store(false, Relaxed);
         let now = Instant::now();
         let renewal = Command::KeepAlive { closed: unused };
         match shared.submit(None, Credentials::default(), renewal, Bytes::new(), now + KEEP_ALIVE_TIME).await {
             Ok(_) => {
                 last_renewal = now;
-                // A cluster in the middle of an upgrade refuses to register a mount, so try that again.
+                // A cluster in the middle of an upgrade may refuse to register a mount, so try that again.
                 if let SessionState::Live(session) = shared.current.state() {
                     shared.current.register_mount(&session).await;
                 }
@@ -81,7 +74,7 @@ pub(crate) async fn run(proxy: Weak<ProxyParts>) {
             Err(_) if matches!(shared.current.state(), SessionState::Closed) => return,
             Err(failure) => {
                 tracing::warn!("cannot keep the session alive, trying again: {failure}");
-                // The mount must not count as idle, because an idle mount would put off the next try.
+                // An idle mount would put off the next try.
                 shared.is_active.store(true, Relaxed);
                 // A new pass begins with a sleep.
                 next_page = Page::First;
@@ -91,11 +84,9 @@ pub(crate) async fn run(proxy: Weak<ProxyParts>) {
 }
 
 impl ProxyParts {
-    /// Whether the session must be renewed now.
-    ///
     /// Each renewal is a write to the disks of all nodes, so an idle mount renews seldom. That is allowed only while
-    /// its session holds nothing, such as a lock or an unreported orphan. The mount cannot tell that by itself, because
-    /// another client may delete a file at any time. So the mount asks its node each time (`may_idle`).
+    /// its session holds nothing, such as a lock or an unreported orphan. Another client may delete a file at any time,
+    /// so the mount asks its node each time.
     async fn is_renewal_due(&self, session: SessionId, since_last: Duration) -> bool {
         if since_last < KEEP_ALIVE_INTERVAL {
             return false;
@@ -105,7 +96,7 @@ impl ProxyParts {
         if wants_to_skip { !self.client.may_idle(session).await } else { true }
     }
 
-    /// Get a page of orphans from the node. Returns those that are not in use here, and the page to get next.
+    /// Returns the orphans of this page that are not in use here, and the page to get next.
     async fn unused_orphans(&self, session: SessionId, page: Page, deadline: Instant) -> (Vec<Ino>, Page) {
         let after = match page {
             Page::First => Ino(0),
@@ -115,18 +106,15 @@ impl ProxyParts {
         // A failure counts as the end of the list, so the next tick asks again.
         let (orphans, body) = answered.map(|answered| (answered.response, answered.body)).unwrap_or_default();
 
-        // A node that is collecting the open files of its mounts says so by a body in this response. One report in
-        // each pass is enough.
+        // One report in each pass is enough.
         let wants_open_files = !body.is_empty();
         if wants_open_files && page == Page::First {
             self.report_open_files(session, deadline).await;
         }
 
         let Some(&last) = orphans.last() else { return (Vec::new(), Page::First) };
-        // From now on, the unused orphans cannot be opened here.
         let unused = self.opens.lock().prepare_report(orphans);
-        // An orphan may be in use only because the kernel still caches its inode. The mount can end such a use, so wake
-        // `Proxy::nameless`, which tells the mount the orphans in use.
+        // Wake `Proxy::nameless`.
         self.orphans_asked.notify_waiters();
         (unused, Page::After(last))
     }

@@ -1,9 +1,7 @@
 //! Wakes the callers that wait for locks, when it is time to ask whether they have got them.
 //!
-//! A lock request that cannot be granted waits in a queue of the state machine. Its caller must find out when the wait
-//! is over, and polling would cost a query for each waiter after each change. So one task for each session follows the
-//! list of that session's waiting requests at the nearest node (`AwaitLocks`). A waiter sleeps while its request is in
-//! that list, so other waiters and other changes cost it nothing.
+//! Polling would cost a query for each waiter after each change. So one task for each session follows the list of that
+//! session's waiting requests at the nearest node (`AwaitLocks`). A waiter sleeps while its request is in that list.
 //!
 //! The list may be stale, and a request also leaves it for other reasons than a grant. So a waiter that wakes up must
 //! still ask the cluster.
@@ -18,25 +16,21 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
 
-/// A node responds to `AwaitLocks` when the list changes, or else after this time. The limit lets the task follow a
-/// client that has moved to another node: the next `AwaitLocks` goes to the new node.
+/// The longest wait at the node. The limit lets the task follow a client that has moved to another node.
 const WAIT_MS: u32 = 2000;
 /// How long one `AwaitLocks` may take, with its retries.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
-/// Each `AwaitLocks` names the longest list that it accepts, and the node reserves memory for that length. To save
-/// memory, that limit is only twice the length of the last list, plus this number. The node cuts a longer list short,
-/// and the next `AwaitLocks` then has a higher limit.
+/// The node reserves memory for the longest list that an `AwaitLocks` accepts. So that limit is only twice the length
+/// of the last list, plus this number. If the node cuts a list short, the next request has a higher limit.
 const SPARE_WAITS: usize = 64;
-/// A waiter's lock request may never appear in the list: it may have left the queue before the node sent a list, or the
-/// node may run an earlier release, which has no such lists. So a waiter whose lock request is not listed wakes up
-/// after a pause, which doubles from the shortest to the longest.
+/// A lock request may never appear in the list: it may have left the queue before the node sent a list, or the node may
+/// run an earlier release. So a waiter whose request is not listed wakes up after a pause, which doubles.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Publishes the waiting requests of one session to its waiters.
 type WaitList = watch::Sender<BTreeSet<LockWait>>;
 
-/// The lists that are being followed, one for each session with waiters.
+/// One list for each session with waiters.
 #[derive(Clone, Default)]
 pub struct LockWaits {
     lists: Arc<Mutex<BTreeMap<SessionId, WaitList>>>,
@@ -51,7 +45,6 @@ pub struct LockWaiter {
 }
 
 impl LockWaits {
-    /// A waiter for this request. The first waiter of a session starts the task that follows the session's list.
     pub fn waiter(&self, client: &ClusterClient, session: SessionId, wait: LockWait) -> LockWaiter {
         let mut lists = self.lists.lock();
         let list = lists.entry(session).or_insert_with(|| self.start_following(client, session));
@@ -66,8 +59,7 @@ impl LockWaits {
 
     /// Keep the list up to date, as long as it has waiters.
     async fn follow(self, client: ClusterClient, session: SessionId, list: WaitList) {
-        // The hash of the list that was last published to the waiters; 0 while no list from a node is published. The
-        // node responds as soon as its own list has another hash.
+        // 0 while no list from a node is published.
         let mut known_hash = 0;
         loop {
             let has_ended = self.end_if_unused(session, &list);
@@ -76,22 +68,19 @@ impl LockWaits {
             }
 
             let count_max = u16::try_from(2 * list.borrow().len() + SPARE_WAITS).unwrap_or(u16::MAX);
-            // `ask_tree` calls this closure for each try, with the milliseconds that the node may take for that try.
             let request =
                 |wait_ms: u32| AwaitLocks { session, seen: known_hash, count_max, wait_ms: wait_ms.min(WAIT_MS) };
             let deadline = Instant::now() + REQUEST_TIME;
             match client.ask_tree(request, deadline).await.map(|answered| answered.response) {
-                // The node's time to wait is up, and the list is unchanged.
                 Ok((_, hash)) if hash == known_hash => {}
                 Ok((waits, hash)) => {
                     known_hash = hash;
                     list.send_replace(waits.into_iter().collect());
                 }
-                // No node has answered. The list stays as it is, and its waiters keep sleeping, because their own
-                // queries would get no answer either. The failure may have come at once, so pause before the next try.
+                // The waiters keep sleeping, because their own queries would get no answer either. The failure may have
+                // come at once, so pause before the next try.
                 Err(Failure::NoMajority) => sleep_until(deadline.into()).await,
-                // The node gives no list. Publish an empty list, so
-                // that each waiter wakes up after its pause, and asks the cluster itself.
+                // With an empty list, each waiter wakes up after its pause, and asks the cluster itself.
                 Err(_) => {
                     known_hash = 0;
                     list.send_replace(BTreeSet::new());
@@ -101,11 +90,10 @@ impl LockWaits {
         }
     }
 
-    /// Remove the list of this session if it has no waiters. Returns whether it was removed.
+    /// Returns whether the list was removed.
     fn end_if_unused(&self, session: SessionId, list: &WaitList) -> bool {
         let mut lists = self.lists.lock();
-        // Each waiter has a receiver of the list, and a channel without receivers counts as closed. New waiters
-        // subscribe under the lock of `lists`, so none can appear between this test and the removal.
+        // New waiters subscribe under the lock of `lists`, so none can appear between this test and the removal.
         let has_waiters = !list.is_closed();
         if has_waiters {
             return false;
@@ -118,7 +106,6 @@ impl LockWaiter {
     /// Sleep until the wait may have ended.
     pub async fn turn(&mut self) {
         let LockWaiter { wait, list, pause } = self;
-        // Give the request some time to appear in the list, and then sleep as long as it is there.
         let _ = timeout(*pause, list.wait_for(|waits| waits.contains(wait))).await;
         *pause = PAUSE_MAX.min(*pause * 2);
         let _ = list.wait_for(|waits| !waits.contains(wait)).await;

@@ -1,7 +1,7 @@
 //! The client's side of a session. This file has the sequence numbers of its commands.
 //!
-//! A client may send a command several times. The cluster recognizes a repetition by the session and the sequence
-//! number, and answers it with the stored reply. A number is *outstanding* until one of two things happens:
+//! The cluster recognizes a repeated command by its session and sequence number, and answers it with the stored reply.
+//! A number is *outstanding* until one of two things happens:
 //!
 //! * It is *completed*: the client knows that the command was executed, or certainly will not be.
 //! * It is *given up*: the caller stops waiting while the outcome is unknown.
@@ -12,15 +12,12 @@
 //! A command that was given up may still be on its way, which is dangerous for locks. For example:
 //!
 //! 1. Command 7 is in flight. Command 8 is an unlock, and its caller gives up.
-//! 2. The program wants the lock again. If command 9 acquired it now, a late copy of 8 could release it: because of
-//!    command 7, `first_outstanding` is still 7, so the cluster would not refuse that copy.
+//! 2. The program wants the lock again. If command 9 acquired it now, a late copy of 8 could release it:
+//!    `first_outstanding` is still 7, so the cluster would not refuse that copy.
 //! 3. So a lock command first waits until `first_outstanding` is above 8 ([`Session::wait_past_given_up`]).
 //!
 //! The numbers from `first_outstanding` to the newest one are the *window*. The cluster keeps the replies for all of
-//! them, so the size of the window is bounded, and a new command waits while the window is full.
-//!
-//! `current` opens sessions, `shared` submits a command in a session, and `keepalive` renews it. `opens` counts the
-//! inodes that the session uses, and `lock_waits` follows its waiting lock requests.
+//! them, so a new command waits while the window is full.
 
 pub mod current;
 pub mod keepalive;
@@ -38,21 +35,17 @@ use std::time::Instant;
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
-/// The most numbers from the first outstanding to the newest one. The cluster refuses further commands of a session for
-/// which it keeps `SESSION_OUTSTANDING_MAX` replies. With half of that, a client stays well below the limit.
+/// Half of the cluster's limit, so that a client stays well below it.
 const WINDOW_MAX: u64 = SESSION_OUTSTANDING_MAX as u64 / 2;
 
-/// How a sequence number stops being outstanding.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ending {
     Completed,
     GivenUp,
 }
 
-/// The sequence numbers of one session.
 #[derive(Debug)]
 struct SequenceWindow {
-    /// The number for the next command.
     next: u64,
     outstanding: BTreeSet<u64>,
     /// The highest number that was given up; 0: none.
@@ -68,7 +61,7 @@ impl SequenceWindow {
         self.outstanding.first().copied().unwrap_or(self.next)
     }
 
-    /// Take the next number. `None`: the window is full.
+    /// `None`: the window is full.
     fn begin(&mut self) -> Option<u64> {
         if self.next - self.first_outstanding() >= WINDOW_MAX {
             return None;
@@ -79,7 +72,6 @@ impl SequenceWindow {
         Some(sequence)
     }
 
-    /// Remove a number from the outstanding ones.
     fn finish(&mut self, sequence: u64, ending: Ending) {
         self.outstanding.remove(&sequence);
         if ending == Ending::GivenUp {
@@ -88,19 +80,17 @@ impl SequenceWindow {
     }
 }
 
-/// A session that the cluster has opened.
 pub(super) struct Session {
     pub(super) id: SessionId,
     window: Mutex<SequenceWindow>,
     /// Notified whenever a number stops being outstanding.
     window_moved: Notify,
-    /// When the last successful command was sent, as the time since the boot. The cluster has executed that command, so
-    /// the session was still alive at that time.
+    /// When the last successful command was sent, as the time since the boot. The session was still alive then.
     pub(super) confirmed: Mutex<std::time::Duration>,
     /// The cluster knows that this is the session of a mount.
     pub(super) is_registered: AtomicBool,
-    /// Held by the first command that waits for space in the window. The other commands wait for this lock instead of
-    /// for `window_moved`, so that one free number does not wake thousands of them.
+    /// Held by the first command that waits for space in the window, so that one free number does not wake thousands of
+    /// commands.
     first_waiter: tokio::sync::Mutex<()>,
 }
 
@@ -120,7 +110,7 @@ impl Session {
     pub(super) async fn begin(self: &Arc<Session>, deadline: Instant) -> Option<SequenceGuard> {
         let _first_waiter = timeout_at(deadline.into(), self.first_waiter.lock()).await.ok()?;
         loop {
-            // Listen before the test, so that a number which is released in between still wakes this task.
+            // Listen before the test, so that no wake-up is missed.
             let window_moved = self.window_moved.notified();
             let begun = self.try_begin();
             if let Some(guard) = begun {
@@ -142,8 +132,8 @@ impl Session {
         Some(SequenceGuard { session: self.clone(), sequence, first_outstanding, on_drop: Ending::GivenUp })
     }
 
-    /// Wait until `first_outstanding` is above all numbers that were given up so far. The next request then makes the
-    /// cluster refuse all late copies of those commands. `None`: the deadline has passed.
+    /// Wait until the next request makes the cluster refuse all commands that were given up so far. `None`: the
+    /// deadline has passed.
     pub(super) async fn wait_past_given_up(&self, deadline: Instant) -> Option<()> {
         let given_up = self.window.lock().given_up;
         loop {
@@ -166,12 +156,10 @@ pub(super) struct SequenceGuard {
 }
 
 impl SequenceGuard {
-    /// Release the number of a command that was executed, or certainly will not be.
     pub(super) fn complete(mut self) {
         self.on_drop = Ending::Completed;
     }
 
-    /// The request for a command with this sequence number.
     pub(super) fn request(&self, credentials: Credentials, command: Command) -> Request {
         let SequenceGuard { session, sequence, first_outstanding, .. } = self;
         Request {

@@ -3,27 +3,20 @@
 //! The front end decides what a *use* is. A mount counts an inode that a program has open, and may also count one that
 //! the kernel merely remembers from a lookup.
 //!
-//! An inode without a name is an *orphan*. The cluster does not know who has it open, and so asks each session. A
-//! report that an orphan is unused here is final, because the last such report frees the file's space. For example, a
-//! program has looked a file up, another mount unlinks the file, and this session reports it as unused. The program's
-//! `open` must now fail. So [`OpenInodes`] remembers the reported orphans, and refuses to open them. The proxy keeps it
-//! under one lock, so that a report and an open cannot overlap.
+//! A report that an orphan is unused here is final, because the last such report frees the file's space. So
+//! [`OpenInodes`] remembers the reported orphans, and refuses to open them. The proxy keeps it under one lock, so that
+//! a report and an open cannot overlap.
 
 use keelfs_fs::Ino;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The most reported orphans that are remembered. Only an open that races with the report needs them, so old ones can
-/// be forgotten.
+/// Only an open that races with the report needs a reported orphan, so old ones can be forgotten.
 const REPORTED_MAX: usize = 65_536;
 
-/// The inodes in use, and what this session has told the cluster about orphans.
 #[derive(Default)]
 pub(crate) struct OpenInodes {
-    /// The number of uses of each inode.
     counts: BTreeMap<Ino, u32>,
-    /// The orphans that the cluster has asked about, but that are still in use. A mount fetches them with
-    /// [`OpenInodes::take_used_orphans`]. If no program has such an orphan open, the mount asks the kernel to forget
-    /// it, so that the use ends.
+    /// The orphans that the cluster has asked about, but that are still in use.
     used_orphans: BTreeSet<Ino>,
     /// The orphans that were reported as unused.
     reported: BTreeSet<Ino>,
@@ -51,8 +44,7 @@ impl OpenInodes {
         }
     }
 
-    /// Decide about orphans for which the cluster wants a report. Returns the unused ones, which the caller must
-    /// report. From now on they cannot be opened here.
+    /// Returns the unused ones of these orphans, which the caller must report. From now on they cannot be opened here.
     pub(crate) fn prepare_report(&mut self, orphans: Vec<Ino>) -> Vec<Ino> {
         let (used, unused): (Vec<Ino>, Vec<Ino>) = orphans.into_iter().partition(|ino| self.counts.contains_key(ino));
         self.used_orphans.extend(used);
@@ -70,12 +62,10 @@ impl OpenInodes {
         unused
     }
 
-    /// The orphans in use that the cluster has asked about since the last call.
     pub(crate) fn take_used_orphans(&mut self) -> Vec<Ino> {
         std::mem::take(&mut self.used_orphans).into_iter().collect()
     }
 
-    /// The number of inodes in use.
     pub(crate) fn len(&self) -> usize {
         self.counts.len()
     }

@@ -1,22 +1,15 @@
-//! How a command is sent to the cluster so that it is executed at most once. The sender is a *proxy*, the object
-//! through which a mount or another client uses the cluster. This file also has the parts that the clones of a proxy
-//! share.
+//! How a command is sent so that it is executed at most once, and the parts that the clones of a proxy share.
 //!
-//! For example, a program writes to a file. The proxy takes a sequence number, drops what the write touches from its
-//! cache, and lets the [`ClusterClient`] send the command until there is a result. That may take several *tries*. A
-//! refusal of the last try usually proves that nothing was changed. But if an earlier try got no response, that try may
-//! have been executed: the result is then *uncertain*, and some refusals prove nothing ([`ProxyParts::interpret`]).
+//! A refusal of the last try usually proves that nothing was changed. But if an earlier try got no response, that try
+//! may have been executed: the result is then uncertain, and some refusals prove nothing ([`ProxyParts::interpret`]).
 //!
 //! Invariants:
 //!
 //! * A command is repeated in a new session only if the former session has certainly not executed it.
-//! * A command is *completed* only if it was executed, or certainly will not be.
+//! * A command is completed only if it was executed, or certainly will not be.
 //!
-//! A command that is not completed may still be executed late. Two precautions make that harmless:
-//!
-//! * The cache ends its *lease*, its right to answer from memory.
-//! * The session *gives up* the sequence number. Later lock commands then wait until the cluster would refuse the late
-//!   command.
+//! A command that is not completed may still be executed late. So the cache ends its lease, and the session gives up
+//! the sequence number.
 
 use super::Session;
 use super::current::CurrentSession;
@@ -39,30 +32,24 @@ use tokio::sync::Notify;
 /// The bytes that each command in flight counts for, in addition to its body.
 const COMMAND_BYTES: usize = 256;
 
-/// What has become of a command in one session.
 enum InSession {
     Executed(Reply),
-    /// The session had ended, and has not executed the command. So it may be submitted again in a new session.
+    /// The session had ended, and has not executed the command.
     SessionEnded,
 }
 
-/// What the clones of a proxy and its background tasks share.
 pub(crate) struct ProxyParts {
     pub(crate) client: ClusterClient,
     pub(crate) current: CurrentSession,
     pub(crate) opens: Mutex<OpenInodes>,
-    /// Set if this proxy caches answers.
     pub(crate) cache: OnceLock<Arc<Cache>>,
-    /// Notified when the cluster has asked which *orphans*, files without a name, this session still has open.
+    /// Notified when the cluster has asked about orphans.
     pub(crate) orphans_asked: Notify,
-    /// Set for a mount: lists the files that its programs have open.
     pub(crate) open_files: OnceLock<Box<dyn Fn() -> Vec<Ino> + Send + Sync>>,
-    /// A command returns only when the node in use has applied it, so that stale reads show the command.
+    /// A command returns only when the node in use has applied it.
     pub(crate) peeks_own_changes: AtomicBool,
-    /// The session was used since its last `KeepAlive` was sent. So it may hold something new, such as a lock, and must
-    /// not be renewed as seldom as an idle session.
+    /// The session was used since its last `KeepAlive` was sent, and so may hold something new, such as a lock.
     pub(crate) is_active: AtomicBool,
-    /// A command was refused with `NoSpace`.
     pub(crate) has_met_full_disks: AtomicBool,
     /// Commands with little data have a pace of their own, so that they do not wait for those with much data.
     small_pace: Pace,
@@ -86,8 +73,7 @@ impl ProxyParts {
         }
     }
 
-    /// Send a command, and wait for its reply. `within`: the only session that may execute the command; `None`: any.
-    /// The future is boxed and not inlined, so that the compiler does not build it again in each crate that awaits it.
+    /// `within` is the only session that may execute the command; `None`: any.
     #[inline(never)]
     pub(crate) fn submit(
         &self,
@@ -112,7 +98,7 @@ impl ProxyParts {
         })
     }
 
-    /// Wait until this body may be sent, and return the command's new deadline. A command without a body never waits.
+    /// Wait until this body may be sent, and return the command's new deadline.
     async fn admit(&self, body: &Bytes, deadline: Instant) -> Result<(Option<Place<'_>>, Instant), Failure> {
         if body.is_empty() {
             return Ok((None, deadline));
@@ -122,7 +108,6 @@ impl ProxyParts {
         Ok((Some(place), deadline))
     }
 
-    /// Submit a command in the current session.
     async fn submit_in_session(
         &self,
         within: Option<SessionId>,
@@ -137,9 +122,7 @@ impl ProxyParts {
         if within.is_some_and(|only| only != session.id) {
             return Err(Refusal::SessionEnded.into());
         }
-        // A command that was given up may still be on its way. If that is an unlock, it could release the lock that
-        // this command acquires. Each request carries the session's lowest outstanding sequence number, and the cluster
-        // then refuses all lower numbers. So wait until that number is above all that were given up.
+        // An unlock that was given up could release the lock that this command acquires.
         if is_about_locks(command) {
             session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
         }
@@ -161,9 +144,7 @@ impl ProxyParts {
             Some(change) if is_every_try_over(&executed) => {
                 change.complete(executed.as_ref().ok().and_then(|executed| executed.outcome.as_ref().ok()))
             }
-            // Dropping the change without `complete` ends the cache's lease. Otherwise a try that is executed later
-            // would outdate cached answers unnoticed, because the node sends no invalidations for this client's own
-            // commands.
+            // This ends the cache's lease.
             may_still_be_executed => drop(may_still_be_executed),
         }
 
@@ -176,25 +157,20 @@ impl ProxyParts {
         }
 
         if self.must_wait_until_applied(command, &result) {
-            // A node answers a linearizable query only after it has applied the command, so any such query will do. A
-            // failure of the query does not change the command's result.
+            // A node answers any linearizable query only after it has applied the command.
             let _ = Box::pin(self.client.query(&Query::Usage, Freshness::Linearizable, deadline)).await;
         }
         result
     }
 
-    /// Whether `peeks_own_changes` demands that the node in use applies this command before the command returns.
     fn must_wait_until_applied(&self, command: &Command, result: &Result<InSession, Failure>) -> bool {
         let is_visible_to_reads = !matches!(command, Command::KeepAlive { .. } | Command::Closed { .. });
         let has_outcome = matches!(result, Ok(_) | Err(Failure::Refused(_)));
         is_visible_to_reads && has_outcome && self.peeks_own_changes.load(Relaxed)
     }
 
-    /// Turn the outcome of the last try into the result of [`Self::submit_in_session`]. If the session has ended, this
-    /// also records that.
-    ///
-    /// `uncertain` means that an earlier try may have been executed. Normally the cluster then answers the last try
-    /// with the stored reply. But some refusals are made without a look at the stored replies, and so become `Unknown`.
+    /// After an `uncertain` try, the cluster normally answers the last try with the stored reply. But some refusals are
+    /// made without a look at the stored replies, and so become `Unknown`.
     fn interpret(
         &self,
         session: &Session,
@@ -215,12 +191,11 @@ impl ProxyParts {
             }
             // The leader checks the free space before it proposes the command.
             Err(Refusal::NoSpace) if uncertain => Err(Failure::Unknown),
-            // An earlier try may have succeeded, and the inode may have been removed or moved since. If the client's
-            // certificate is restricted to a directory, the node refuses an inode that is no longer in that directory,
-            // without a look at the stored replies. That matters for a compare-and-swap or a transaction (`is_swap`):
-            // after a refusal, its caller would make the update a second time.
+            // An earlier try may have succeeded, and the inode may have been removed or moved since. A node refuses an
+            // inode outside the client's scope without a look at the stored replies. After a refusal, the caller of a
+            // compare-and-swap or a transaction would make the update a second time.
             Err(Refusal::NoSuchInode) if uncertain && command.delivery().is_swap => Err(Failure::Unknown),
-            // The cluster has deleted the reply for this sequence number, and cannot tell whether a try was executed.
+            // The cluster has deleted the reply for this sequence number.
             Err(Refusal::GivenUp) => Err(Failure::Unknown),
             Err(refusal) => Err(Failure::Refused(refusal)),
             Ok(reply) => Ok(InSession::Executed(reply)),
@@ -233,15 +208,12 @@ fn is_every_try_over(executed: &Result<Executed, Failure>) -> bool {
     matches!(executed, Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority | Failure::Borrowed))
 }
 
-/// Whether a result of [`ProxyParts::interpret`] tells if the command was executed.
-///
-/// This demands less than [`is_every_try_over`]. An earlier try may still be on its way, but cannot change the outcome:
-/// the cluster answers that try with the stored reply.
+/// This demands less than [`is_every_try_over`]. An earlier try may still be on its way, but the cluster answers that
+/// try with the stored reply.
 fn is_outcome_known(result: &Result<InSession, Failure>) -> bool {
     !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_)))
 }
 
-/// Whether this is a lock command, whose order with the program's other lock commands matters.
 pub(crate) fn is_about_locks(command: &Command) -> bool {
     command.delivery().if_late == IfLate::UndoesLocks
 }

@@ -1,14 +1,7 @@
-//! Which entries of write-behind's queue are sent next.
-//!
-//! With write-behind, a client confirms changes at once, and sends them later. It may do that only for inodes that the
-//! cluster has *delegated* to it: reserved for this one client. So the queue has three kinds of entries:
-//!
-//! * A *grant* asks the cluster to delegate inodes.
-//! * *Changes* modify these inodes.
-//! * The *return* gives all of them back.
+//! Which entries of the queue are sent next.
 //!
 //! Programs queue their changes themselves. A grant and the return are queued here, when they are due and no request is
-//! in flight. The task that sends the queue calls these methods; the [parent](super) has an example.
+//! in flight.
 
 use super::delegation::Phase;
 use super::state::Borrower;
@@ -18,25 +11,21 @@ use keelfs_fs::{FORMAT, Grant, Ino, QueuedStep};
 use std::time::{Duration, Instant};
 
 impl Borrower {
-    /// The entries of the next request, when no request is in flight. This first queues the return or a grant, if one
-    /// is due. `lifetime` is how long the cluster is to wait for this client if it falls silent.
+    /// The entries of the next request, when no request is in flight.
     pub fn next_request(&mut self, lifetime: Duration, now: Instant) -> Batch {
         match &mut self.delegation {
-            // Nothing may follow the return.
             Some(delegation) if delegation.phase == Phase::ReturnQueued => {}
             Some(delegation) if delegation.must_be_returned(now) || self.policy.is_idle(now) => {
                 delegation.phase = Phase::ReturnQueued;
                 self.queue.push(QueuedStep::Return);
             }
-            // At most one grant is queued or in flight.
             _ if self.unconfirmed_grant.is_some() => {}
             _ => self.queue_grant(lifetime, now),
         }
         self.queue.take_batch()
     }
 
-    /// The entries of a request that may be sent while others are in flight. `None`: the queue has too little data for
-    /// that, or a grant or the return is due. Those are sent only when no other request is in flight.
+    /// The entries of a request that may be sent while others are in flight.
     pub(crate) fn further_request(&mut self, now: Instant) -> Option<Batch> {
         let delegation = self.delegation.as_ref()?;
         let is_grant_or_return_due = delegation.must_be_returned(now) || self.next_grant.is_some();
@@ -46,15 +35,12 @@ impl Borrower {
         if delegation.may_stream && self.queue.is_worth_streaming() { Some(self.queue.take_batch()) } else { None }
     }
 
-    /// Queue a grant, if waiting commands need one.
     fn queue_grant(&mut self, lifetime: Duration, now: Instant) {
-        // `next_grant` has the inodes that the waiting commands need.
         let Some(wanted) = self.next_grant.take() else { return };
         let predicted = std::mem::take(&mut self.predicted);
         let needed: Vec<Ino> =
             wanted.into_iter().filter(|ino| self.may_request(*ino, now)).take(GRANT_INODES_MAX).collect();
-        // Each grant also supplies inode numbers for the files that the client will create. The `shadow`, the client's
-        // copy of the delegated inodes, keeps these numbers.
+        // Each grant also supplies inode numbers for the files that the client will create.
         let lacks_numbers = self.delegation.as_ref().is_some_and(|delegation| !delegation.shadow.has_numbers());
         let is_useful = lacks_numbers || !needed.is_empty();
         if !is_useful {
@@ -63,19 +49,13 @@ impl Borrower {
 
         let inodes = self.with_likely_inodes(&needed, &predicted, now);
         // The client must predict the results of its changes, so it gets nothing if the state has a newer format than
-        // this build's `FORMAT`. If the client has a scoped certificate, its node fills in the directory as `within`.
+        // `FORMAT`. For a scoped client, the node fills in `within`.
         let grant = Grant { inodes, format: FORMAT, lifetime_ns: lifetime.as_nanos() as u64, within: None };
         self.queue.push(QueuedStep::Grant(grant));
         self.unconfirmed_grant = Some(needed);
     }
 
-    /// The `needed` inodes, and then those that will probably be changed next. Each grant takes a round of replication,
-    /// so it is filled up with:
-    ///
-    /// * the inodes that a program has seen in the same listing as a needed inode;
-    /// * those `predicted` for a program that walks through a tree, such as `rm -r`;
-    /// * those that earlier *bursts* have used, if they began at the same inode as the current burst. A burst is a
-    ///   short run of changes.
+    /// Each grant takes a round of replication, so it is filled up with the inodes that will probably be changed next.
     fn with_likely_inodes(&self, needed: &[Ino], predicted: &[Ino], now: Instant) -> Vec<Ino> {
         let listed_together = needed.iter().flat_map(|ino| self.policy.listed_with(*ino, now));
         let expected_in_burst = self.policy.bursts.expected(now).unwrap_or_default();
@@ -91,8 +71,6 @@ impl Borrower {
         inodes
     }
 
-    /// A grant asks for no inode that is delegated to this client already, or *paused* because another client has
-    /// needed it recently.
     fn may_request(&self, ino: Ino, now: Instant) -> bool {
         !self.holds(ino) && !self.policy.is_paused(ino, now)
     }

@@ -1,15 +1,4 @@
-//! Updates a client's *delegation* from the cluster's responses.
-//!
-//! With write-behind, a client changes inodes in memory, and sends the changes later. It must first borrow these
-//! inodes, and that loan is the delegation. The cluster *confirms* each request with a *status*, which says whether the
-//! client has a delegation now. The client sends three kinds of entries:
-//!
-//! 1. A *grant* asks for inodes. Its status brings copies of them, the *shadow*. The first grant begins the delegation.
-//! 2. Further entries change the inodes. Each status renews the delegation.
-//! 3. The *return* gives all inodes back. Its status ends the delegation.
-//!
-//! A status may also report a *recall*, which asks for the return, usually because another client needs an inode. The
-//! [parent](super) has an example.
+//! Updates a client's delegation from each status.
 
 use super::delegation::{Delegation, Phase};
 use super::state::Borrower;
@@ -20,8 +9,8 @@ use keelfs_base::timing::SHADOW_VALID_TIME;
 use keelfs_fs::{CLOCK_AHEAD_NS_MAX, Cause, DelegationStatus, Ino, LogIndex, Queued, QueuedStep, SessionId, Shadow};
 use std::time::{Duration, Instant};
 
-/// How far the file times of queued changes may run ahead of the leader's clock in the last status. The client chooses
-/// these times itself, from an estimate of that clock. Three quarters of the cluster's limit leave a margin.
+/// How far the times of queued changes may run ahead of the leader's wall clock in the last status. Three quarters of
+/// the cluster's limit leave a margin.
 const AHEAD_NS_MAX: u64 = CLOCK_AHEAD_NS_MAX / 4 * 3;
 
 /// When a request was first sent, by two clocks.
@@ -33,7 +22,6 @@ pub struct SendTime {
 }
 
 impl Borrower {
-    /// Update the delegation from the status with which the cluster has confirmed these entries.
     pub fn confirm(
         &mut self,
         session: SessionId,
@@ -62,7 +50,7 @@ impl Borrower {
         }
     }
 
-    /// Do not ask again for a while for the inodes that were not granted. Another client probably uses them.
+    /// Another client probably uses the inodes that were not granted.
     fn pause_ungranted(&mut self, requested: &[Ino], now: Instant) {
         for &ino in requested {
             if !self.holds(ino) {
@@ -71,7 +59,6 @@ impl Borrower {
         }
     }
 
-    /// Begin the delegation that a status names, or extend its validity. Newly granted inodes go into the shadow.
     fn begin_or_renew(
         &mut self,
         id: LogIndex,
@@ -80,12 +67,10 @@ impl Borrower {
         sent: SendTime,
         now: Instant,
     ) {
-        // The cluster waits for a silent client only for a limited time after the client's last request. Any try of
-        // this request may be the one that was executed, so the safe start of the validity is the first try.
+        // Any try of this request may be the one that was executed, so the validity starts at the first try.
         let valid_until = sent.since_boot + SHADOW_VALID_TIME;
         let time_max = status.clock.after(AHEAD_NS_MAX);
-        // A status has two readings of the leader's clock: `clock` from when the leader stamped the entry, and
-        // `answered` from when it responded. A leader of an earlier release sends only `clock`.
+        // A leader of an earlier release sends only `clock`.
         let answered = status.answered.unwrap_or(status.clock);
         let clock = LeaderClock::measured(sent.at, status.clock, answered, now);
 
@@ -100,17 +85,13 @@ impl Borrower {
             clock,
             time_max,
         });
-        // Renew a delegation that existed before. A new delegation has these values already.
         delegation.valid_until = valid_until;
-        // Each measurement gives bounds for the leader's clock. Combined with the earlier bounds, they become tighter.
         delegation.clock = clock.narrowed_by(delegation.clock);
         delegation.time_max = time_max;
-        // Copy the granted inodes from the status into the shadow.
         delegation.shadow.take(status);
     }
 
-    /// Handle a recall: end the delegation, if there is one, and stop asking for grants for a while. The commands that
-    /// wait for a grant are then sent directly. Further recalls of the same delegation are ignored.
+    /// The commands that wait for a grant become synchronous. Further recalls of the same delegation are ignored.
     pub fn recall(&mut self, cause: Cause, now: Instant) {
         if let Some(delegation) = &mut self.delegation {
             if delegation.is_recalled {
@@ -129,17 +110,14 @@ impl Borrower {
         self.next_grant = None;
     }
 
-    /// Drop the queue and the delegation, when the queued changes are lost. Returns what the unsent entries have
-    /// touched, so that the caller can tell the cache that these changes are no longer pending.
+    /// Returns what the unsent entries have touched.
     pub(crate) fn discard_queue_and_delegation(&mut self) -> Vec<Touch> {
         self.forget_delegation();
         self.queue.discard_all()
     }
 
-    /// Drop the delegation with its shadow, and the plans for further grants.
     fn forget_delegation(&mut self) {
-        // After a recall, this client borrows nothing for a while, to give the other client a turn. That client can go
-        // on only now, so let the pause begin again.
+        // The recalling client can go on only now, so let the suspension begin again.
         if self.delegation.as_ref().is_some_and(|delegation| delegation.is_recalled) {
             self.policy.restart_suspension(Instant::now());
         }

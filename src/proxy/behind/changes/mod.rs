@@ -1,10 +1,4 @@
-//! Decides whether a client with write-behind can complete a command in its own memory, and does so if it can.
-//!
-//! The client first *borrows* inodes from the cluster, by a log entry that is called a *grant*. It executes commands on
-//! its copies of these inodes, the *shadow*, and queues the commands. [`Borrower`] has the shadow and the queue.
-//!
-//! A task, the *sender*, sends the queue, asks for grants, and finally returns the inodes. A command that is not queued
-//! is *synchronous*: its caller sends it, and waits for the cluster.
+//! Decides whether a command can complete in the client's memory, and completes it if so.
 //!
 //! The shadow can execute a command only if it has all inodes that the command uses. For example, a program unlinks
 //! `a/b`, and nothing is borrowed yet. The shadow says that it lacks the directory `a`, and the inode with the name
@@ -16,9 +10,6 @@
 //!
 //! * The shadow executes a command, and the queue gets it, under one lock. So both have the same order.
 //! * A command that is not queued is sent only after the cluster has confirmed all earlier changes.
-//!
-//! This file has the loop that takes a command through its `steps`. `planning` chooses each step, `queueing` executes
-//! and queues the command, and `look_ahead` finds further inodes for its grant.
 
 mod look_ahead;
 mod planning;
@@ -41,8 +32,7 @@ use steps::{LookupResult, NextStep, Preparation};
 
 impl WriteBehindClient {
     /// Execute a command on the shadow and queue it, if possible. `look_up` and `prefetch` run the queries that prepare
-    /// a grant. Fails if the calling program is *fenced*: it may have lost queued changes, and must make no further
-    /// ones. Commands about locks are allowed even then.
+    /// a grant. Fails if the caller is fenced, unless the command is about locks.
     pub async fn queue<'a>(
         &self,
         call: CommandCall<'_>,
@@ -52,16 +42,15 @@ impl WriteBehindClient {
     ) -> Result<Queueing, Failure> {
         let command = call.command;
         check_body(command, call.body)?;
-        // `Closed` tells watchers that files were closed after changes, and so must not overtake those changes. This
-        // function never queues it (`queue_close` does), so wait until the cluster has the changes.
+        // `Closed` tells watchers that files were closed after changes, and so must not overtake those changes. Only
+        // `queue_close` queues it.
         if matches!(command, Command::Closed { .. }) {
             self.wait_all_confirmed(deadline).await?;
             return Ok(Queueing::Synchronous);
         }
 
         let mut fence_check = if is_about_locks(command) {
-            // An unlock that has timed out may still be on its way, and could release the lock that this command takes.
-            // So wait until the cluster would refuse every command whose caller has given up.
+            // An unlock that was given up could release the lock that this command takes.
             let session = self.shared.current.session(deadline).await?;
             session.wait_past_given_up(deadline).await.ok_or(Failure::NoMajority)?;
             // A program that has lost changes must still be able to unlock.
@@ -79,7 +68,6 @@ impl WriteBehindClient {
         let mut preparation = Preparation::default();
         let why_synchronous = loop {
             let next_step = |borrower: &mut Borrower| {
-                // If queued changes were lost since the check, the calling program may be fenced by now.
                 if fence_check.is_outdated(borrower) {
                     return Poll::Ready(NextStep::RepeatFenceCheck);
                 }
@@ -113,16 +101,15 @@ impl WriteBehindClient {
         Ok(Queueing::Synchronous)
     }
 
-    /// Wait until a command may be sent synchronously: all earlier changes are confirmed, and the command needs no
-    /// inode that this client has borrowed.
+    /// Wait until all earlier changes are confirmed, and the command needs no inode that this client has borrowed.
     async fn prepare_synchronous(&self, command: &Command, reason: Reason, deadline: Instant) -> Result<(), Failure> {
         let mut ending_delegation = None;
         {
             let mut borrower = self.borrower.lock();
             borrower.policy.count_synchronous_change(reason, Instant::now());
             *borrower.synchronous.entry(reason).or_default() += 1;
-            // The cluster executes a synchronous command on a borrowed inode only after the inode was returned. So end
-            // the delegation now. Otherwise the cluster would have to ask for the return, which takes longer.
+            // The cluster executes a synchronous command on a borrowed inode only after the return. A recall by the
+            // cluster would take longer.
             if let Some(delegation) = &mut borrower.delegation
                 && delegation.shadow.is_used_by(command)
             {
@@ -139,7 +126,6 @@ impl WriteBehindClient {
     }
 }
 
-/// A copy of this command that fails instead of waiting for a lock.
 fn without_waiting(command: &Command) -> Command {
     let mut copy = command.clone();
     if let Command::Lock { wait, .. } = &mut copy {

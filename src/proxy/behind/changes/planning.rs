@@ -1,16 +1,5 @@
-//! Chooses the next step for a command under [write-behind](super): queue it, prepare for that, or send it directly.
-//!
-//! With write-behind, the cluster *delegates* inodes to this client. A command runs on the client's copies of these
-//! inodes, the *shadow*, and is queued. A task, the *sender*, sends the queue later. For example, a program calls
-//! `unlink("a/b")`:
-//!
-//! * If the shadow has both `a` and `b`, the command runs there and is queued.
-//! * Otherwise the client needs a *grant*, a log entry that delegates the missing inodes. The client looks up the inode
-//!   of `b`, and predicts which inodes later commands will need. Then the sender asks for the grant.
-//! * If the *policy* decides that a grant is not worthwhile, the command is *synchronous*: its caller sends it, and
-//!   waits for the cluster. So is a command that cannot be queued at all (`Reason::Command`).
-//!
-//! All choices are made under the lock of the [`Borrower`], which has the shadow, the queue and the policy.
+//! Chooses the next step for a command: queue it, prepare a grant, or send it synchronously. All choices are made under
+//! the lock of the [`Borrower`].
 
 use super::steps::{CommandCall, NextStep, Preparation};
 use crate::behind::borrower::Borrower;
@@ -22,8 +11,8 @@ use std::task::Poll;
 use std::time::Instant;
 
 impl WriteBehindClient {
-    /// Queue a command if the shadow can execute it, and otherwise say what it needs. `Pending` until the sender has
-    /// brought a grant, made space in the queue, or returned a delegation that is no longer usable.
+    /// `Pending` until the sender has brought a grant, made space in the queue, or returned a delegation that is no
+    /// longer usable.
     pub(super) fn try_queue(
         &self,
         borrower: &mut Borrower,
@@ -36,7 +25,6 @@ impl WriteBehindClient {
             return synchronous(Reason::Command);
         }
 
-        // Without a delegation, an empty shadow tells what the command needs.
         let mut shadow = &self.empty_shadow;
         if let Some(delegation) = &borrower.delegation {
             let accepts_changes = delegation.is_usable() && borrower.queue.has_space();
@@ -51,8 +39,6 @@ impl WriteBehindClient {
             }
         }
 
-        // If the kernel caches pages of a file, as of a mapped one, the mount needs the file's version to tell which
-        // pages are current. A queued change has no version yet. So changes of such a file's content are synchronous.
         let needs_version = |ino| (self.options.needs_versions)(ino);
         match shadow.plan(command) {
             Plan::Never => synchronous(Reason::Command),
@@ -64,7 +50,6 @@ impl WriteBehindClient {
                 outcome.map_or(Poll::Pending, |outcome| Poll::Ready(NextStep::Done(outcome)))
             }
             Plan::Lacks { inodes, names } => {
-                // An earlier lookup only says what a grant should ask for. Forget it once that grant has come.
                 preparation.forget_granted(|ino| shadow.holds(ino));
                 prepare_grant(borrower, inodes, names, preparation)
             }
@@ -72,7 +57,7 @@ impl WriteBehindClient {
     }
 }
 
-/// The next step for a command whose shadow lacks these `inodes`, and does not know which inodes have these `names`.
+/// The shadow lacks these `inodes`, and does not know which inodes have these `names`.
 fn prepare_grant(
     borrower: &mut Borrower,
     mut inodes: Vec<Ino>,
@@ -97,13 +82,10 @@ fn prepare_grant(
         return Poll::Ready(NextStep::LookAhead(forecast));
     }
 
-    // Have the sender ask for a grant. If `inodes` is empty, the shadow lacks only numbers for new inodes, which each
-    // grant supplies.
     borrower.next_grant.get_or_insert_default().extend(inodes);
     Poll::Pending
 }
 
-/// Count a queued change of these inodes. That serves only to predict which grants will save time.
 fn update_predictions(borrower: &mut Borrower, used: Vec<Ino>) {
     let now = Instant::now();
     borrower.policy.count_queued_change(now);

@@ -1,9 +1,4 @@
-//! Completes a command in memory, without waiting for the cluster.
-//!
-//! With [write-behind](super), the cluster *delegates* inodes to a client, which keeps copies of them in its *shadow*.
-//! A command runs on the shadow, which gives the reply. The command then goes into the queue, which a task, the
-//! *sender*, sends to the cluster later. Both steps happen under the lock of the [`Borrower`], so the cluster executes
-//! the commands in the same order as the shadow.
+//! Completes a command in memory: it runs on the shadow, which gives the reply, and then goes into the queue.
 
 use super::steps::CommandCall;
 use crate::behind::borrower::Borrower;
@@ -15,8 +10,8 @@ use bytes::Bytes;
 use keelfs_fs::{Command, Credentials, Ino, Refusal, Reply};
 
 impl WriteBehindClient {
-    /// Execute a command that is `Plan::Ready` on the shadow, and queue it if it succeeds. `file` is the file that
-    /// may get a new version. `None`: there is no delegation.
+    /// The command must be `Plan::Ready`. `file` is the file that may get a new version. `None`: there is no
+    /// delegation.
     pub(super) fn execute(
         &self,
         borrower: &mut Borrower,
@@ -32,9 +27,8 @@ impl WriteBehindClient {
             Err(refusal) => return Some(Err(refusal)),
         };
 
-        // Until the cluster has confirmed this change, the cache must give no answers about the inodes and names that
-        // the command touches. Its answers come from nodes, which lack the change. The front end, such as a mount's
-        // kernel, must also drop what the shadow has answered earlier about the `used` inodes.
+        // The cache's answers come from nodes, which lack this change until it is confirmed. The front end must also
+        // drop what the shadow has answered earlier.
         let touched = Touch::of(command);
         if !touched.is_empty()
             && let Some(cache) = self.shared.cache.get()
@@ -43,16 +37,13 @@ impl WriteBehindClient {
             cache.invalidate_shadow_answers(used);
         }
 
-        // If the queue is lost, the front end gives errors to the programs whose changes of files were in it. So record
-        // the caller, unless the command changes no file, like a lock or a close.
+        // The loss of a lock or a close fences no program.
         let changes_files = !touched.is_empty() || file.is_some();
         if changes_files && let Some(programs) = self.programs.get() {
-            // The front end finds the program by the id of the calling thread. 0: no thread waits for this command.
+            // 0: no thread waits for this command.
             programs.note_queued(caller::thread().unwrap_or(0));
         }
 
-        // The shadow has no contents of files, so reads go to a node. Record which bytes this change alters, because
-        // reads of those bytes must wait until the cluster has the change.
         let altered = file.map(|file| AlteredBytes::new(file, command, &reply));
         borrower.queue.push_change(change, body.clone(), altered, touched);
         if borrower.queue.fills_request() {
@@ -63,8 +54,7 @@ impl WriteBehindClient {
         Some(Ok(reply))
     }
 
-    /// Queue the report that a file was closed, if the file is delegated to this client. `false`: the report was not
-    /// queued.
+    /// `false`: the close was not queued.
     pub fn queue_close(&self, ino: Ino) -> bool {
         let mut borrower = self.borrower.lock();
         if !borrower.queue.has_space() || borrower.usable_for(ino).is_none() {
@@ -73,7 +63,7 @@ impl WriteBehindClient {
         let close = Command::Closed { inodes: vec![ino] };
         let body = Bytes::new();
         let call = CommandCall { within: None, credentials: Credentials::default(), command: &close, body: &body };
-        // The shadow does not refuse the close of one file, so any outcome means that the report is queued.
+        // The shadow does not refuse the close of one file.
         let outcome = self.execute(&mut borrower, call, None);
         outcome.is_some()
     }

@@ -1,11 +1,4 @@
-//! A command on its way into the queue of write-behind: what must happen next, and what was found out so far.
-//!
-//! A command can be queued only after it has run on the *shadow*, the client's copy of the inodes that the cluster has
-//! delegated to it. To get further inodes, the client asks for a *grant*, and must name the inodes by their numbers. So
-//! for `unlink("a/b")`, the client may first have to look `b` up, and then wait for the grant.
-//!
-//! A command that is not queued is *synchronous*: its caller sends it, and waits for the cluster. The [parent
-//! module](super) has the loop that takes these steps.
+//! A command on its way into the queue: what must happen next, and what was found out so far.
 
 use crate::behind::policy::Reason;
 use crate::behind::walk::Forecast;
@@ -13,7 +6,6 @@ use bytes::Bytes;
 use keelfs_fs::{Answer, Command, Credentials, FileKind, Ino, Location, Refusal, Reply, SessionId};
 use keelfs_protocol::Failure;
 
-/// A command, as a front end has submitted it.
 #[derive(Clone, Copy)]
 pub(crate) struct CommandCall<'a> {
     /// The only session that may execute the command; `None`: any.
@@ -23,26 +15,20 @@ pub(crate) struct CommandCall<'a> {
     pub body: &'a Bytes,
 }
 
-/// What write-behind has done with a command.
 pub(crate) enum Queueing {
-    /// The command has completed in memory, with this reply.
     Queued(Reply),
     /// The caller must send the command itself. No earlier change is left in the queue.
     Synchronous,
 }
 
-/// What must happen next for a command.
 pub(super) enum NextStep {
-    /// Nothing: the shadow has executed or refused the command.
+    /// The shadow has executed or refused the command.
     Done(Result<Reply, Refusal>),
     /// Find out which inode has this name, so that a grant can ask for it.
     LookUp(Location),
-    /// List the directories that the program will reach next, so that this command's grant can include their inodes.
     LookAhead(Forecast),
-    /// Send the command synchronously, for this reason.
     Synchronous(Reason),
-    /// A queue was lost meanwhile, because its session ended. A program whose changes were in that queue must make no
-    /// further changes, so check again whether the caller is such a program.
+    /// A queue was lost meanwhile, so the caller may be fenced by now.
     RepeatFenceCheck,
 }
 
@@ -51,7 +37,7 @@ pub(super) enum NextStep {
 pub(super) struct Preparation {
     /// The names of the command that were looked up, each with its inode. `None`: the name does not exist.
     pub(super) found: Vec<(Location, Option<Ino>)>,
-    /// [`NextStep::LookAhead`] was done. It is done at most once for a command.
+    /// [`NextStep::LookAhead`] is done at most once for a command.
     pub(super) has_looked_ahead: bool,
 }
 
@@ -77,7 +63,6 @@ impl Preparation {
     }
 }
 
-/// What the lookup of a name in a command means for that command.
 pub(super) enum LookupResult {
     Exists(Ino),
     NoSuchName,
@@ -92,7 +77,6 @@ impl LookupResult {
             Ok(Answer::Attributes(found)) if is_rename && found.kind == FileKind::Directory => Self::PreventsQueueing,
             Ok(Answer::Attributes(found)) => Self::Exists(found.ino),
             Err(Failure::Refused(Refusal::NoSuchName)) => Self::NoSuchName,
-            // The lookup has not told which inode to ask for, so leave the command to the cluster.
             Ok(_) | Err(Failure::Refused(_)) => Self::PreventsQueueing,
             Err(failure) => return Err(failure),
         })

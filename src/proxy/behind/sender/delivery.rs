@@ -1,12 +1,7 @@
 //! Sends the requests of write-behind until each has a final answer.
 //!
-//! With write-behind, programs are told that their changes have succeeded before the cluster has them. So the
-//! [sender](super) must not give up, and repeats a request without a deadline. A *final answer* either confirms the
-//! request, or is a refusal after which the queue cannot continue.
-//!
-//! The client changes its own copies of the inodes that the cluster has delegated to it. Most requests carry such
-//! changes. A request can also carry a *grant*, which asks for inodes, or the *return*, which gives them all back. The
-//! cluster confirms each request with the *status* of the delegation.
+//! Programs were told that their changes have succeeded, so a request is repeated without a deadline. A *final answer*
+//! either confirms the request, or is a refusal after which the queue cannot continue.
 //!
 //! Normally one request is in flight. The data of large files is *streamed* with several requests in flight, so that
 //! the network and the disks work at the same time. For example, the requests 1 to 4 are in flight, and request 2 is
@@ -26,30 +21,26 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long the sender gathers changes that nobody waits for. A sender that has a delegation but no changes asks its
-/// node at this interval whether another client waits for the return.
-///
-/// Also the pause before a request is repeated.
+/// How long the sender gathers changes that nobody waits for. Also the interval of its polls for a recall, and the
+/// pause before a request is repeated.
 pub(super) const GATHER_TIME: Duration = Duration::from_millis(20);
 
 /// A try gets enough time to send its data at this rate. It ends earlier if its node falls silent, or loses the leader.
 const BYTES_PER_SECOND_MIN: usize = 16 << 10;
-/// The most requests in flight.
 const IN_FLIGHT_MAX: usize = 4;
 
-/// How one try of a request has ended.
 enum Delivery {
     Final(FlushResult),
     MustRepeat,
 }
 
 impl WriteBehindClient {
-    /// Send this request, and further ones while the queue has enough data. Each gets one try. This stops at the first
-    /// try that fails, and returns that request and the later ones, which must all be repeated.
+    /// Send this request, and further ones while the queue has enough data, with one try each. Returns the first
+    /// request that fails and the later ones, which must all be repeated.
     pub(super) async fn stream(&self, session: &Session, first: PendingFlush) -> VecDeque<PendingFlush> {
-        // Nothing may be streamed behind a grant or the return. The client acts on the status that confirms them: it
-        // copies the granted inodes from that status, or drops its copies. So that status must show no effect of a
-        // later request. But a status describes the delegation after all entries that have arrived.
+        // Nothing may be streamed behind a grant or the return. The client acts on the status that confirms them, so
+        // that status must show no effect of a later request. But a status describes the delegation after all entries
+        // that have arrived.
         let has_only_changes = first.flush.entries.iter().all(|entry| matches!(entry.step, QueuedStep::Changes(_)));
         // `tries` has one future for each request of `in_flight`, in the same order.
         let mut tries = FuturesOrdered::from_iter([self.try_to_deliver(&first, FLUSH_TRY_TIME)]);
@@ -62,7 +53,6 @@ impl WriteBehindClient {
                 in_flight.push_back(request);
             }
 
-            // Wait for the oldest try, or for enough data for another request.
             let oldest_try = tokio::select! {
                 biased;
                 oldest_try = tries.next() => oldest_try,
@@ -76,10 +66,7 @@ impl WriteBehindClient {
         in_flight
     }
 
-    /// Repeat a request until it has a final answer. The tries get more and more time.
-    ///
-    /// This also ends streaming for the current delegation, because a lost request wastes the requests behind it. The
-    /// cluster refuses those only when it applies them, and by then the nodes have written their data to the log.
+    /// Repeat a request until it has a final answer.
     pub(super) async fn repeat(&self, request: &PendingFlush) -> FlushResult {
         if let Some(delegation) = &mut self.borrower.lock().delegation {
             delegation.may_stream = false;
@@ -95,24 +82,21 @@ impl WriteBehindClient {
         }
     }
 
-    /// Send a request, and wait for `time` plus the time for its data. The future has its own copy of the request, so
-    /// that the caller can move the request meanwhile.
+    /// The future has its own copy of the request, so that the caller can move the request meanwhile.
     fn try_to_deliver(&self, request: &PendingFlush, time: Duration) -> impl Future<Output = Delivery> + use<'_> {
         let sending = Duration::from_secs((request.payload.bytes() / BYTES_PER_SECOND_MIN) as u64);
         let flush = request.flush.clone();
         let body = request.body.clone();
         async move {
             let flushed = self.shared.client.flush(&flush, &body, Instant::now() + time + sending).await;
-            // An idle mount renews its session less often. Record that this session is not idle.
             self.shared.is_active.store(true, Relaxed);
             match flushed {
                 Ok(status) => Delivery::Final(Ok(status)),
-                // Only two refusals are final: the session has ended, or the cluster has refused one of the queued
-                // changes (`BROKEN_QUEUE`). After either, the rest of the queue cannot be executed.
+                // After either refusal, the rest of the queue cannot be executed.
                 Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::BROKEN_QUEUE))) => {
                     Delivery::Final(Err(refusal))
                 }
-                // A closed proxy no longer renews its session. So stop repeating, as if the session had ended.
+                // A closed proxy no longer renews its session.
                 Err(_) if self.is_closed() => Delivery::Final(Err(Refusal::SessionEnded)),
                 // Any other failure may pass, such as the refusal of a request that has overtaken an earlier one.
                 Err(_) => Delivery::MustRepeat,

@@ -1,8 +1,4 @@
-//! A `Flush` request with entries of the queue, and the cluster's final answer to it.
-//!
-//! With write-behind, a client queues its changes, and the [sender](super) later sends the queue in `Flush` requests. A
-//! request or its response may get lost. So the sender keeps each request, and repeats it until the answer is *final*:
-//! the cluster has either confirmed the entries, or refused them for good.
+//! A `Flush` request with entries of the queue, which the sender keeps until the final answer.
 
 use crate::behind::borrower::SendTime;
 use crate::behind::queue::{Batch, Payload};
@@ -13,19 +9,13 @@ use keelfs_fs::{DelegationStatus, Queued, Refusal};
 use keelfs_protocol::Flush;
 use std::time::Instant;
 
-/// The cluster's final answer to a request. After a refusal, the queue cannot continue.
 pub(super) type FlushResult = Result<DelegationStatus, Refusal>;
 
-/// A request that the cluster has not confirmed yet.
 pub(super) struct PendingFlush {
     pub(super) flush: Flush,
     /// The concatenated data of the entries.
     pub(super) body: Bytes,
-    /// The sizes of the changes, and the inodes and names that they touch. Until the final answer, the sizes count
-    /// towards the queue's limit, and the cache treats what is touched as outdated.
     pub(super) payload: Payload,
-    /// When the request was first sent, by two clocks. `at` measures the round trip. `since_boot` continues while the
-    /// machine sleeps, and is the moment from which a confirmation extends the client's right to write behind.
     pub(super) sent: SendTime,
 }
 
@@ -40,11 +30,10 @@ impl PendingFlush {
     }
 }
 
-/// The request for these entries. Each try sets its own `wait_ms`, the time for which the client waits.
+/// Each try sets its own `wait_ms`.
 ///
-/// Like a command, the request carries `first_outstanding`, the session's lowest sequence number that still awaits a
-/// reply. The cluster then no longer executes commands with lower numbers. Otherwise a command that the client has
-/// given up could arrive late, and be executed after these newer entries.
+/// Like a command, the request carries `first_outstanding`. Otherwise a command that the client has given up could
+/// arrive late, and be executed after these newer entries.
 pub(super) fn flush_request(session: &Session, entries: Vec<Queued>) -> Flush {
     Flush { session: session.id, first_outstanding: session.first_outstanding(), entries, wait_ms: 0 }
 }

@@ -2,12 +2,6 @@
 //!
 //! One answer often implies others. For example, a listing also answers the lookup of each of its names, and the query
 //! for the attributes of each of its inodes.
-//!
-//! The node gives each answer its *dependencies*, the inodes and names whose change would outdate it. A cached answer
-//! is *current* if none of its dependencies may have changed since the answer was requested. It is used only while the
-//! client also has a valid lease, under which the node reports such changes.
-//!
-//! A *fill* is a request whose answer may be cached. The [parent module](super) has an example.
 
 use super::parts::{Cache, Lease};
 use super::values::{Cached, Key, Value};
@@ -19,17 +13,17 @@ use keelfs_protocol::LeasedAnswer;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The start of a request whose answer may be cached.
+/// The start of a *fill*, a request whose answer may be cached.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CacheFill {
     /// The node of the lease, to which the request must go.
     pub(crate) node: SocketAddr,
-    /// When the request began, by the cache's *logical clock*, a counter that rises with each invalidation.
+    /// By the logical clock.
     pub(crate) requested_at: u64,
 }
 
 impl Cache {
-    /// Begin a request whose answer may be cached. `None`: there is no lease. Then one is requested in the background.
+    /// `None`: there is no lease. Then one is requested in the background.
     pub(crate) fn begin_fill(&self) -> Option<CacheFill> {
         let lease = self.lease.read();
         match lease.node {
@@ -41,15 +35,14 @@ impl Cache {
         }
     }
 
-    /// The cached answer to a query, if the lease is valid and the answer is current.
     pub(crate) fn answer(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
         let lease = self.valid_lease()?;
         if let Some(answer) = self.current_answer(&lease, query) {
             return Some(answer);
         }
         match query {
-            // If the cached list of an inode's extended attributes is empty, the requested attribute does not exist.
-            // That does not hold for virtual attributes, which nodes compute, and which are not in the list.
+            // With an empty list of extended attributes, the requested one does not exist. Virtual attributes are not
+            // in the list.
             Query::Xattr { ino, name } if syntax::virtual_name(name).is_none() => {
                 let names = self.current_answer(&lease, &Query::ListXattrs { ino: *ino })?;
                 (names == Ok(Answer::Bytes(Bytes::new()))).then_some(Err(Refusal::NoSuchXattr))
@@ -74,23 +67,19 @@ impl Cache {
         }
     }
 
-    /// The cached value for this key, if it is current.
     pub(super) fn current_entry(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
         self.entries.get(key).filter(|cached| lease.is_current(cached))
     }
 
-    /// Cache an answer, and the answers to other queries that follow from it. If the node has sent no dependencies,
-    /// nothing may be cached.
+    /// Cache an answer, and the answers to other queries that follow from it.
     pub(crate) fn store_answer(&self, mut fill: CacheFill, query: &Query, leased: &LeasedAnswer) {
         let Some(dependencies) = &leased.dependencies else { return };
-        // A deliberate bug that the tests must find: invalidations between the request and its answer are ignored.
         if bugs::is_enabled(Bug::KeptOvertaken) {
             fill.requested_at = self.lease.read().changes.now;
         }
         let dependencies = Arc::<[Object]>::from(&dependencies[..]);
         match (&leased.answer, query) {
             (Ok(Answer::Attributes(attributes)), Query::Lookup { .. } | Query::Attributes { .. }) => {
-                // `store_attributes` also caches the answer to `query` itself, so the insertion below is not needed.
                 return self.store_attributes(fill, query.clone(), *attributes, &dependencies, &leased.without_xattrs);
             }
             (Ok(Answer::Directory { entries, .. }), Query::ReadDirectory { ino, .. }) => {
@@ -105,7 +94,6 @@ impl Cache {
         self.entries.insert(Key::Answer(query.clone()), Arc::new(cached));
     }
 
-    /// Cache an entry of a listing as the answer to a lookup of its name.
     fn store_lookup(&self, fill: CacheFill, parent: Ino, entry: &DirectoryEntry, without_xattrs: &[Ino]) {
         // The attributes depend on the inode and on all its names, because removing a name changes the link count. The
         // listing shows only one name, so a file with several names is not cached.
@@ -114,8 +102,7 @@ impl Cache {
         self.store_attributes(fill, lookup, entry.attributes, &Arc::from(dependencies), without_xattrs);
     }
 
-    /// Cache attributes as the answer to this query, and to a query for the inode's attributes. If the inode is in
-    /// `without_xattrs`, also cache an empty list of extended attributes.
+    /// Cache attributes as the answer to this query, and to a query for the inode's attributes.
     fn store_attributes(
         &self,
         CacheFill { requested_at, .. }: CacheFill,
@@ -131,8 +118,7 @@ impl Cache {
         let found = cached(Answer::Attributes(attributes));
         self.entries.insert(Key::Answer(Query::Attributes { ino }), found.clone());
         self.entries.insert(Key::Answer(query), found);
-        // `without_xattrs` is not sorted by inode number, so the search is linear. That list is short unless the answer
-        // is a listing.
+        // The list is not sorted, but it is short unless the answer is a listing.
         if without_xattrs.contains(&ino) {
             self.entries.insert(Key::Answer(Query::ListXattrs { ino }), cached(Answer::Bytes(Bytes::new())));
         }

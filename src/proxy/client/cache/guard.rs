@@ -1,7 +1,6 @@
-//! Lets a *front end*, such as a mount, pass an answer on to the kernel, which caches the answer too.
+//! Lets a front end pass an answer on to the kernel, which caches the answer too.
 //!
-//! The client caches answers while it has a *lease*, a node's permission that lasts for a short time. When an inode
-//! changes, an *invalidation* outdates the answers about it, here and in the kernel. That can race:
+//! That can race with an invalidation:
 //!
 //! 1. The mount gets the attributes of inode 5 from the cache.
 //! 2. An invalidation of inode 5 arrives. The kernel has nothing to drop yet.
@@ -20,15 +19,13 @@ use std::time::{Duration, Instant};
 /// The kernel rounds timeouts up. So it may keep an answer only until this long before the end of the lease.
 const KERNEL_MARGIN: Duration = Duration::from_millis(20);
 
-/// Blocks invalidations while it exists, so that a front end can pass an answer on to the kernel before it is
-/// invalidated.
+/// Blocks invalidations while it exists.
 pub struct CacheGuard<'a> {
     cache: &'a Cache,
     /// An invalidation needs this lock for writing.
     lease: RwLockReadGuard<'a, Lease>,
-    /// Set if the answer is about a *borrowed* inode: one that the cluster has delegated to this client for
-    /// write-behind. The cache does not answer for such an inode. So this field has the inode's current attributes, and
-    /// how long the delegation remains usable.
+    /// For a borrowed inode, which the cache does not answer for: its current attributes, and how long the delegation
+    /// remains usable.
     pub(crate) borrowed: Option<(Attributes, Duration)>,
 }
 
@@ -39,7 +36,6 @@ pub struct Validity {
 }
 
 impl Cache {
-    /// Block invalidations until the guard is dropped.
     pub(crate) fn block_invalidations(&self) -> CacheGuard<'_> {
         CacheGuard { cache: self, lease: self.lease.read(), borrowed: None }
     }
@@ -53,18 +49,16 @@ impl CacheGuard<'_> {
         if !lease.is_valid(&cache.awake) {
             return None;
         }
-        // A valid lease always has a `period`, the time from its last renewal to its end.
         let lease_left = lease.period.as_ref()?.end.saturating_duration_since(Instant::now());
         let time = lease_left.checked_sub(KERNEL_MARGIN)?;
 
         if let Some((current, usable_time)) = borrowed {
-            // Only this client can change a borrowed inode. The front end gets an invalidation of the inode itself at
-            // each change, and before the client gives the inode back. So the inode is the only dependency.
+            // Only this client can change a borrowed inode. The front end gets an invalidation of the inode at each
+            // change, and before the return. So the inode is the only dependency.
             let dependencies = Arc::new([Object::Inode(current.ino)]);
             return (current == attributes).then(|| Validity { time: time.min(*usable_time), dependencies });
         }
 
-        // The attributes are still current if the cache would give the same answer now.
         let cached = cache.current_entry(lease, &Key::Answer(query.clone()))?;
         let is_same = matches!(&cached.value, Value::Answer(Ok(Answer::Attributes(found))) if found == attributes);
         is_same.then(|| Validity { time, dependencies: cached.dependencies.clone() })

@@ -1,15 +1,4 @@
 //! The [`Cache`], and the [`Lease`] under which its values are valid.
-//!
-//! A client may reuse the answers of a node while it has a *lease* from that node.
-//!
-//! For example, another client writes to `/a`, which *touches* that inode. The node sends this client an
-//! *invalidation*, which lists the touched objects (inodes and names). The write completes only when this client has
-//! confirmed the invalidation. The node sends no invalidations for this client's *own changes*, which the cache handles
-//! itself.
-//!
-//! An invalidation removes no value. It only goes into a record of touched objects, against which a value is checked
-//! before each use. The *front end*, such as a mount, has caches of its own, and is told through callbacks. The [parent
-//! module](super) has more details.
 
 use super::values::{ANSWER_BYTES, Cached, Key, Weight};
 use crate::client::ahead::ReadAhead;
@@ -26,8 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 use tokio::sync::Notify;
 
-/// The record of touched objects may hold one object for every so many bytes of the cache. When the record is full, it
-/// is emptied, and everything counts as touched.
+/// The record of touched objects may hold one object for every so many bytes of the cache.
 const BYTES_PER_TOUCHED: u64 = 1024;
 
 /// The part of a full cache that is reserved for answers in frequent use. The rest must hold new answers until their
@@ -44,57 +32,47 @@ const SHARDS_MAX: u64 = 8;
 /// invalidation to its node.
 pub type OnDrop = Box<dyn Fn(Option<&[Object]>) + Send + Sync>;
 
-/// The argument of [`OnDrop`] that makes the front end drop all answers.
 pub(super) const EVERYTHING: Option<&[Object]> = None;
 
-/// Lets the front end delay the confirmation of an invalidation. A mount cannot make the kernel drop a cached name, and
-/// so must wait until the name has expired there. The client awaits the returned future after [`OnDrop`], and before it
-/// confirms. Meanwhile, other answers can be used.
+/// Lets the front end delay the confirmation of an invalidation, after [`OnDrop`]. A mount cannot make the kernel drop
+/// a cached name, and so must wait until the name has expired there. Meanwhile, other answers can be used.
 pub type Delay = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// The cached answers and contents of one proxy, and the lease under which they are valid.
 pub struct Cache {
     pub(crate) lease: RwLock<Lease>,
     /// The cached values, including outdated ones.
     pub(crate) entries: quick_cache::sync::Cache<Key, Arc<Cached>, Weight>,
-    /// Tells whether the machine has slept, which ends the lease.
     pub(super) awake: Awake,
     pub(super) on_drop: OnDrop,
     /// Called after `on_drop`, but only for the invalidations that the node sends, and not for own changes.
     pub(crate) on_change_by_other: OnceLock<OnDrop>,
     pub(crate) delay: OnceLock<Delay>,
-    /// Somebody has looked into the cache since the last call of [`Cache::take_is_used`]. The lease of a cache that
-    /// stays unused is given back, because it delays the changes of other clients.
+    /// Somebody has looked into the cache since the last call of [`Cache::take_is_used`].
     is_used: AtomicBool,
     /// Wakes the [task that gets a lease](crate::client::lease).
     pub(crate) lease_wanted: Arc<Notify>,
-    /// Fetches the next bytes of files that are read sequentially.
     pub(crate) ahead: ReadAhead,
 }
 
 /// The client's lease, and what was touched.
 pub struct Lease {
-    /// The node that has given the lease.
     pub(crate) node: Option<SocketAddr>,
     /// From when the last renewal was requested until the lease runs out. `None`: the lease was ended.
     pub(super) period: Option<Range<Instant>>,
-    /// The record of touched objects.
     pub(crate) changes: Changes,
-    /// The client's newest session, and the sequence number of its next command. The client sends both to the node,
-    /// which then treats the session's commands from that number on as own changes.
+    /// The client's newest session, and the sequence number of its next command. The node treats the session's commands
+    /// from that number on as own changes.
     pub(super) next_sequence: Option<(SessionId, Sequence)>,
-    /// The outcome of an own change is unknown. That change may still be executed, and the node would send no
-    /// invalidation for it. So this lease must not be renewed.
+    /// The outcome of an own change is unknown, so this lease must not be renewed.
     pub(super) is_abandoned: bool,
 }
 
 impl Lease {
-    /// Whether the lease lasts. The monotonic clock stands still while the machine sleeps, so a sleep ends the lease.
+    /// The monotonic clock stands still while the machine sleeps, so a sleep ends the lease.
     pub(super) fn is_valid(&self, awake: &Awake) -> bool {
         self.period.as_ref().is_some_and(|period| Instant::now() < period.end && awake.since(period.start))
     }
 
-    /// Whether no dependency of this value was touched since the value was requested.
     pub(crate) fn is_current(&self, cached: &Cached) -> bool {
         self.changes.are_untouched(&cached.dependencies, cached.requested_at)
     }
@@ -102,7 +80,7 @@ impl Lease {
 
 impl Cache {
     pub(crate) fn new(bytes_max: u64, on_drop: OnDrop) -> Cache {
-        // The estimate of the number of values assumes that an average value is twice as large as the smallest.
+        // This assumes that an average value is twice as large as the smallest.
         let options = OptionsBuilder::new()
             .weight_capacity(bytes_max)
             .estimated_items_capacity(bytes_max as usize / (2 * ANSWER_BYTES))
@@ -140,7 +118,6 @@ impl Cache {
         if lease.is_valid(&self.awake) { Some(lease) } else { None }
     }
 
-    /// Whether somebody has looked into the cache since the last call.
     pub(crate) fn take_is_used(&self) -> bool {
         self.is_used.swap(false, Ordering::Relaxed)
     }

@@ -1,10 +1,4 @@
-//! How the [cache](super) learns of the changes of other clients.
-//!
-//! A client may use cached answers only while it has a *lease* from a node. The lease is short, so the client keeps
-//! asking for *renewals*. Each renewal extends the lease, and brings an *invalidation*: the objects (inodes and names)
-//! that changes have *touched* since the last renewal. The cache records these objects, and no longer uses the earlier
-//! answers that depend on them. If the client may have missed an invalidation, or that record is full, everything
-//! counts as touched.
+//! How the [cache](super) learns of the changes of other clients: each renewal of the lease brings an invalidation.
 
 use super::parts::{Cache, EVERYTHING, Lease};
 use keelfs_base::bugs::{self, Bug};
@@ -14,20 +8,16 @@ use keelfs_protocol::Renewal;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// Whether a renewal begins a lease, or continues one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RenewalKind {
     First,
     Later,
 }
 
-/// What has become of the lease at a renewal.
 #[derive(PartialEq, Eq)]
 pub(crate) enum LeaseStatus {
     Extended,
-    /// One of this client's own commands has got no reply. That command may still take effect, and the cache would not
-    /// notice, because the node sends no invalidations for a client's own commands. So the lease is not extended. The
-    /// client must begin a new lease, which outdates all earlier answers.
+    /// An own change has got no reply. The client must begin a new lease, which outdates all earlier answers.
     Abandoned,
 }
 
@@ -58,7 +48,6 @@ impl Cache {
         };
         match touched {
             Touched::Only(objects) => lease.changes.touch(objects),
-            // A deliberate bug that the tests must find: answers from an earlier lease stay in use.
             Touched::Everything if kind == RenewalKind::First && bugs::is_enabled(Bug::KeptFromEarlierLease) => {}
             Touched::Everything => lease.changes.touch_all(),
         }
@@ -69,9 +58,6 @@ impl Cache {
         LeaseStatus::Extended
     }
 
-    /// Tell the front end, such as a mount, which has caches of its own. The front end has two callbacks: `on_drop` for
-    /// all changes, and `on_change_by_other` for those that may come from another client. Every change in a renewal may
-    /// come from another client, so both are called.
     fn report_change_by_other(&self, touched: Touched) {
         let objects = match touched {
             Touched::Only([]) => return,
@@ -84,12 +70,10 @@ impl Cache {
         }
     }
 
-    /// End the lease, so that no cached answer is used any more.
     pub(crate) fn end_lease(&self) {
         self.end_locked_lease(&mut self.lease.write());
     }
 
-    /// As [`Cache::end_lease`], for a caller that has locked the lease.
     pub(super) fn end_locked_lease(&self, lease: &mut Lease) {
         if lease.period.is_some() {
             lease.period = None;
@@ -98,7 +82,6 @@ impl Cache {
     }
 }
 
-/// What a renewal outdates.
 #[derive(Clone, Copy)]
 enum Touched<'a> {
     Only(&'a [Object]),

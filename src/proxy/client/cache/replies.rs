@@ -1,8 +1,5 @@
 //! Caches what the reply to an own change says, so that a program's next call needs no request.
 //!
-//! For example, a program swaps the content of a file, and then reads the file's version and content again. The reply
-//! has the new attributes, and the client has sent the content itself.
-//!
 //! A reply has no dependencies, and may be outdated when it arrives. So it only updates answers that were current when
 //! the command was sent, and that nothing but this command has touched since. Their dependencies still apply, because
 //! these commands change no names. `tests/models/replies.rs` shows that each condition is needed.

@@ -4,13 +4,8 @@
 //! single pages all over its files, and would use little of each piece. So such a read fetches only its own range. That
 //! range is cached as it is, and serves only the same range again, because a database repeats its ranges exactly.
 //!
-//! The cache is valid only while the client has a *lease* from a node, which then reports the changes of other clients.
-//! Such a change outdates all cached bytes of the file. An *own write*, a write of this client, outdates only the
-//! [blocks that it covers](super::changes). For example, after this client has written the first 4 KiB of a cached
-//! piece, the rest of the piece still serves reads.
-//!
-//! Bytes are cached together with a [`Head`], the version and the size of their file. Any own write outdates the
-//! `Head`: it then has the old version, and perhaps the old size.
+//! An own write outdates only the [blocks that it covers](super::changes), and the [`Head`] that is cached with all
+//! bytes of the file.
 
 use super::cache::{Cache, CacheFill, Cached, Key, Lease, Value};
 use bytes::{Bytes, BytesMut};
@@ -25,7 +20,6 @@ const PIECE_BYTES: u64 = 128 << 10;
 pub(crate) enum Needs {
     /// Only the bytes. The [`Head`] may be from before this client's writes to other parts of the file.
     Bytes,
-    /// The bytes, the version and the size.
     BytesAndHead,
 }
 
@@ -42,21 +36,19 @@ pub(super) struct Baseline {
     pub(super) fill: CacheFill,
     /// The version of the file at the earlier fetch.
     pub(super) version: LogIndex,
-    /// The inodes and names whose change would outdate the earlier fetch.
     pub(super) dependencies: Arc<[Object]>,
 }
 
 impl Cache {
-    /// A range of a file, if all its bytes are cached: in pieces, or as exactly this range. Pieces from different
-    /// fetches can be combined, because bytes are taken from a piece only if they are unchanged since its fetch.
+    /// Pieces from different fetches can be combined, because bytes are taken from a piece only if they are unchanged
+    /// since its fetch.
     pub(crate) fn read(&self, range: FileRange, needs: Needs) -> Option<(Head, Bytes)> {
         let lease = self.valid_lease()?;
         let read_exact_range = || self.read_entry(&lease, &Key::Range(range), range.offset, range, needs);
         self.read_pieces(&lease, range, needs).or_else(read_exact_range)
     }
 
-    /// The baseline for reading this range while an own write to its file is in flight. `None`: there is no such write,
-    /// or no earlier fetch shows that the range is unchanged.
+    /// `None`: no own write to the file is in flight, or no earlier fetch shows that the range is unchanged.
     pub(super) fn baseline(&self, range: FileRange) -> Option<Baseline> {
         let lease = self.valid_lease()?;
         if !lease.changes.has_write_in_flight(range.ino) {
@@ -72,13 +64,12 @@ impl Cache {
         Some(Baseline { fill, version: head.version, dependencies: cached.dependencies.clone() })
     }
 
-    /// Whether the byte of a file at this offset is cached in a piece. This does not check that the lease is valid, so
-    /// it serves only to decide what to read ahead.
+    /// This does not check that the lease is valid, so it serves only to decide what to read ahead.
     pub(crate) fn has_byte(&self, ino: Ino, offset: u64, needs: Needs) -> bool {
         self.read_first_piece(&self.lease.read(), FileRange { ino, offset, length: 1 }, needs).is_some()
     }
 
-    /// A range from the pieces that it covers. A range within one piece is not copied.
+    /// A range within one piece is not copied.
     fn read_pieces(&self, lease: &Lease, range: FileRange, needs: Needs) -> Option<(Head, Bytes)> {
         let (head, first) = self.read_first_piece(lease, range, needs)?;
         let Some(mut rest) = rest_after(range, &first, head) else { return Some((head, first)) };
@@ -101,8 +92,8 @@ impl Cache {
         self.read_entry(lease, &Key::Piece(range.ino, number), number * PIECE_BYTES, range, needs)
     }
 
-    /// The part of `range` that the cached bytes under `key` cover. `start` is the offset of those bytes in the file,
-    /// and is not above `range.offset`. `None`: nothing is cached under the key, or that part is outdated.
+    /// The part of `range` that the cached bytes under `key` cover, unless it is outdated. `start` is the offset of
+    /// those bytes in the file, and is not above `range.offset`.
     fn read_entry(
         &self,
         lease: &Lease,
@@ -130,29 +121,25 @@ impl Cache {
         is_valid.then_some((*head, part))
     }
 
-    /// The value for this key, if nothing but own writes has changed its file. The caller must check those writes.
+    /// The caller must check the own writes.
     fn entry_despite_own_writes(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
         self.entries.get(key).filter(|cached| {
             lease.changes.are_untouched_except_by_own_writes(&cached.dependencies, cached.requested_at)
         })
     }
 
-    /// The range to fetch for a read that the cache cannot answer.
     pub(crate) fn range_to_fetch(&self, range: FileRange) -> FileRange {
         if self.pays_to_fetch_pieces(range) { whole_pieces(range) } else { range }
     }
 
-    /// Whether the program will probably read the rest of the pieces that this range covers. The first rule that
-    /// applies decides.
+    /// Whether the program will probably read the rest of the pieces that this range covers.
     fn pays_to_fetch_pieces(&self, range: FileRange) -> bool {
         let lease = self.lease.read();
         let piece = last_piece(range);
         let has_piece = |number| self.entry_despite_own_writes(&lease, &Key::Piece(range.ino, number)).is_some();
-        // The last read that has fetched only a part of this piece. It is forgotten if another client changes the file.
         let last_miss_entry = self.entry_despite_own_writes(&lease, &Key::LastMiss(range.ino, piece));
         let last_miss = last_miss_entry.as_ref().map(|cached| &cached.value);
 
-        // The read itself is large.
         if u64::from(range.length) >= PIECE_BYTES / 2 {
             return true;
         }
@@ -160,7 +147,7 @@ impl Cache {
         if matches!(last_miss, Some(Value::Miss { end, .. }) if *end == range.offset) {
             return true;
         }
-        // The piece is cached, and lacks only what this client has written since. Fetching it again would gain little.
+        // The piece lacks only what this client has written since, so fetching it again would gain little.
         if has_piece(piece) {
             return false;
         }
@@ -174,14 +161,13 @@ impl Cache {
         matches!(last_miss, Some(Value::Miss { file_bytes, .. }) if *file_bytes <= self.entries.capacity() / 2)
     }
 
-    /// Cache the whole content of a file, if it fits into one piece.
     pub(super) fn store_whole_file(&self, fill: CacheFill, ino: Ino, head: Head, bytes: &[u8], objects: &[Object]) {
         if head.size <= PIECE_BYTES {
             self.store_bytes(fill, FileRange { ino, offset: 0, length: PIECE_BYTES as u32 }, head, bytes, objects);
         }
     }
 
-    /// Cache the response to a read of this range. `objects` are the dependencies of the response.
+    /// `objects` are the dependencies of the response.
     pub(crate) fn store_bytes(&self, fill: CacheFill, range: FileRange, head: Head, bytes: &[u8], objects: &[Object]) {
         let dependencies = Arc::<[Object]>::from(objects);
         let store = |key, value| {
@@ -189,7 +175,7 @@ impl Cache {
             self.entries.insert(key, Arc::new(cached));
         };
 
-        // If the file has more bytes than these, remember the `Head`, so that this fetch can serve as a `Baseline`.
+        // The `Head` lets this fetch serve as a `Baseline`.
         if (bytes.len() as u64) < head.size {
             store(Key::Head(range.ino), Value::Head(head));
         }
@@ -203,7 +189,6 @@ impl Cache {
     }
 }
 
-/// Store the response to a read of whole pieces.
 fn store_pieces(range: FileRange, head: Head, bytes: &[u8], store: &impl Fn(Key, Value)) {
     let first = range.offset / PIECE_BYTES;
     let is_beyond_end_of_file = range.offset >= head.size;
@@ -219,7 +204,6 @@ fn store_pieces(range: FileRange, head: Head, bytes: &[u8], store: &impl Fn(Key,
     }
 }
 
-/// Store the response to a read of any other range as it is, if the response is complete.
 fn store_exact_range(range: FileRange, head: Head, bytes: &[u8], store: &impl Fn(Key, Value)) {
     if bytes.len() == range.bytes_in(head) {
         let end = range.offset + bytes.len() as u64;
@@ -228,8 +212,7 @@ fn store_exact_range(range: FileRange, head: Head, bytes: &[u8], store: &impl Fn
     }
 }
 
-/// A value with a copy of these bytes. A slice would keep the whole response in memory after its other pieces are
-/// evicted.
+/// A slice would keep the whole response in memory after its other pieces are evicted.
 fn copied(head: Head, bytes: &[u8]) -> Value {
     Value::Bytes(head, Bytes::copy_from_slice(bytes))
 }
@@ -241,12 +224,10 @@ fn rest_after(range: FileRange, first: &[u8], head: Head) -> Option<FileRange> {
     (rest.bytes_in(head) > 0).then_some(rest)
 }
 
-/// The number of the piece in which a range ends.
 fn last_piece(range: FileRange) -> u64 {
     range.end().saturating_sub(1) / PIECE_BYTES
 }
 
-/// A range, extended at both ends to the borders of pieces.
 fn whole_pieces(range: FileRange) -> FileRange {
     let from = range.offset / PIECE_BYTES * PIECE_BYTES;
     let to = range.end().checked_next_multiple_of(PIECE_BYTES).unwrap_or(u64::MAX);
