@@ -1,19 +1,13 @@
-//! A node's part in *write-behind*, with which a mount changes inodes in memory, and sends the changes later.
+//! A node's part in write-behind.
 //!
-//! The mount must first borrow these inodes. The loan is a *delegation*, and the mount is its *holder*. The holder
-//! queues entries for the log. There are three kinds of queued entries: a *grant* asks for inodes, a batch of changes
-//! modifies them, and a *return* gives them back. A delegation is identified by the log index of its first grant. The
-//! node has two tasks:
+//! * It passes a borrower's queued entries on to the leader ([`Delegations::flush`]).
+//! * It waits for the borrower on behalf of all other clients, which therefore need to know nothing of delegations.
 //!
-//! * It passes the holder's queued entries on to the leader ([`Delegations::flush`]).
-//! * It waits for the holder on behalf of all other clients, which therefore need to know nothing of delegations.
+//! For example, mount B reads a file that mount A has borrowed. B's node proposes `Recall`, and keeps B's request
+//! waiting ([`Delegations::recall_all`]). A learns of the recall, sends the rest of its queue, and returns its inodes.
+//! When B's node has applied that return, it answers B.
 //!
-//! For example, mount B reads a file that mount A holds. B's node proposes `Recall`, and keeps B's request waiting
-//! ([`Delegations::recall_all`]). A learns of the recall, sends the rest of its queue, and returns its inodes. When B's
-//! node has applied that return, it answers B.
-//!
-//! The same recall also ends a *courtesy*: the cluster lets a silent mount keep its session beyond its deadline, as
-//! long as nobody needs its locks. A request for such a lock recalls the courtesy, and waits for its end.
+//! In the same way, a request for a lock of a silent mount recalls that mount's courtesy, and waits for its end.
 
 use super::leader::LeaderClient;
 use bytes::Bytes;
@@ -32,18 +26,15 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout_at};
 
-/// With less free space than this, the leader delegates nothing. All changes are then synchronous, so that the program
-/// whose change finds the disks full gets the error. The value is twice what the queues of all holders can contain.
+/// With less free space, the leader delegates nothing, so that the program whose change finds the disks full gets the
+/// error.
 const FREE_BYTES_MIN: u64 = 2 * (DELEGATIONS_MAX * QUEUE_BYTES_MAX) as u64;
-/// How often a stopping node checks whether the holders have returned their inodes.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 
-/// The sequence number of all queued entries. A mount invalidates its cache for its own commands by itself. So it asks
-/// its node (`NameSession`) to send no invalidations for its commands from some sequence number on. With the highest
-/// number, the queued entries are always among those commands.
+/// The sequence number of all queued entries. A mount asks its node to send no invalidations for its commands from some
+/// sequence number on (`NameSession`). With the highest number, the queued entries are always among those commands.
 const QUEUED_SEQUENCE: Sequence = Sequence(u64::MAX);
 
-/// Who has sent a `Flush` to this node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FlushSender {
     Borrower,
@@ -74,14 +65,13 @@ impl RecallStatus {
     }
 }
 
-/// Recalls delegations, and passes queued entries to the leader.
 pub(crate) struct Delegations {
     replica: Replica,
     leader: Arc<LeaderClient<Replica>>,
     /// The delegation that this node has last recalled. Thousands of requests may wait for one delegation, and only the
-    /// first of them is to propose the recall. The others wait for this lock meanwhile.
+    /// first is to propose the recall.
     recalled: Mutex<LogIndex>,
-    /// This node is stopping, so the grants that it passes on must begin no delegation.
+    /// The grants that a stopping node passes on must begin no delegation.
     is_stopping: AtomicBool,
 }
 
@@ -90,13 +80,12 @@ impl Delegations {
         Delegations { replica, leader, recalled: Mutex::default(), is_stopping: AtomicBool::new(false) }
     }
 
-    /// Recall these delegations at the same time, and wait until they have ended. If they were recalled one after the
-    /// other, the first holder would borrow again before the last holder has returned its inodes.
+    /// Recall these delegations, and wait until they have ended. If they were recalled one after the other, the first
+    /// borrower would borrow again before the last one has returned its inodes.
     pub async fn recall_all(&self, blockers: Vec<Blocked>, deadline: Instant) -> Result<(), TryError> {
         try_join_all(blockers.into_iter().map(|blocked| self.recall(blocked, deadline))).await.map(drop)
     }
 
-    /// Recall one delegation, unless that was done already, and wait until it has ended.
     async fn recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
         let locked = timeout_at(deadline.into(), self.recalled.lock()).await;
         let mut last_recalled = locked.or(Err(Unavailable::Overloaded))?;
@@ -107,8 +96,8 @@ impl Delegations {
 
         if *last_recalled != blocked.delegation && self.awaits_recall(blocked.delegation) {
             self.propose_recall(blocked, deadline).await?;
-            // The recall of a courtesy is not remembered. A delegation needs only one recall in its whole life. But a
-            // session keeps its number, and needs another recall whenever its mount falls silent again.
+            // A delegation needs only one recall. But a session keeps its number, and needs another recall whenever its
+            // mount falls silent again.
             let is_courtesy = self.replica.state().session_exists(SessionId(blocked.delegation.0));
             if !is_courtesy {
                 *last_recalled = blocked.delegation;
@@ -119,12 +108,11 @@ impl Delegations {
         self.wait_until_ended(blocked, deadline).await
     }
 
-    /// Whether this node's state has this delegation, and does not yet record that a client waits for its end.
     fn awaits_recall(&self, delegation: LogIndex) -> bool {
         RecallStatus::of(delegation, &self.replica.state()) == RecallStatus::NotRecalled
     }
 
-    /// Have the leader propose the recall. `Ok`: the command has an outcome, which may also be a refusal.
+    /// `Ok`: the command has an outcome, which may also be a refusal.
     async fn propose_recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
         let recall = Request::sessionless(Command::Recall(blocked));
         let client_time = None;
@@ -133,8 +121,8 @@ impl Delegations {
         proposed.map(drop).or(Err(TryError::Unknown))
     }
 
-    /// Wait until a delegation has ended. Gives up after two thirds of the remaining time, so that the client gets
-    /// [`TryError::Borrowed`], which names the cause, instead of a timeout.
+    /// Gives up after two thirds of the remaining time, so that the client gets [`TryError::Borrowed`], which names the
+    /// cause, instead of a timeout.
     pub async fn wait_until_ended(
         &self,
         Blocked { delegation, .. }: Blocked,
@@ -157,13 +145,13 @@ impl Delegations {
         }
     }
 
-    /// Before this node stops: recall all delegations, and wait until their holders have sent their queues. A queue
+    /// Before this node stops: recall all delegations, and wait until their borrowers have sent their queues. A queue
     /// needs a majority, and the other nodes may be about to stop too.
     pub async fn drain(&self, deadline: Instant) {
         self.is_stopping.store(true, Relaxed);
         let mut already_recalled = Vec::new();
         while Instant::now() < deadline {
-            // Wait only for the holders that have renewed their sessions recently. A silent one may never respond.
+            // A silent borrower may never respond.
             let mut delegations = self.replica.state().delegations_heard_within(BORROWER_SILENT_NS);
             if delegations.is_empty() {
                 return;
@@ -175,14 +163,13 @@ impl Delegations {
                     already_recalled.push(delegation);
                 }
             }
-            // This pause also lets the responses to the holders' last requests go out before the node stops.
+            // This pause also lets the responses to the borrowers' last requests go out before the node stops.
             sleep(DRAIN_POLL).await;
         }
     }
 
-    /// Have the leader propose a holder's queued entries, and return the state of the holder's delegation afterwards.
+    /// Have the leader propose a borrower's queued entries, and return the status of its delegation afterwards.
     pub async fn flush(&self, mut flush: Flush, body: Bytes, sender: FlushSender) -> Tried<Box<DelegationStatus>> {
-        // Without entries, the holder only asks about its delegation.
         if flush.entries.is_empty() {
             let state = self.replica.state();
             let asked_inodes = &[];
@@ -200,22 +187,20 @@ impl Delegations {
         self.leader.flush(flush, body, deadline, |flush, body| self.propose(flush, body)).await
     }
 
-    /// On the leader: propose each queued entry as a log entry. `bodies` is the concatenation of their bodies.
+    /// On the leader: propose each queued entry as a log entry.
     async fn propose(
         &self,
         Flush { session, first_outstanding, entries, .. }: Flush,
         mut bodies: Bytes,
     ) -> Tried<Box<DelegationStatus>> {
         let has_space = self.replica.reservable_bytes() >= FREE_BYTES_MIN;
-        // The inodes that the last grant among the entries asks for. The response describes those of them that the
-        // holder has, so the list is copied before it is cut.
+        // The response describes those inodes of the last grant that the borrower has, so the list is copied before it
+        // is cut.
         let mut asked = Vec::new();
         let mut requests = Vec::new();
         for mut entry in entries {
             if let QueuedStep::Grant(grant) = &mut entry.step {
                 asked = grant.inodes.clone();
-                // Without space, the grant is proposed without inodes, and so delegates nothing. With space, the list
-                // is only cut to the limit for one entry.
                 grant.inodes.truncate(if has_space { GRANT_INODES_MAX } else { 0 });
             }
             let command = Command::Queued(entry);
@@ -228,9 +213,8 @@ impl Delegations {
             requests.push((request, body));
         }
 
-        // A lack of space ends the session's delegation, if it has one. The response asks the holder to return its
-        // inodes, but a client with a scoped certificate cannot be trusted to obey. So the recall is proposed as an
-        // entry too.
+        // The response asks the borrower to return its inodes, but a client with a scoped certificate cannot be trusted
+        // to obey. So the recall is proposed as an entry too.
         if !has_space && let Some(delegation) = self.replica.state().delegation_status(session, &[]).delegation {
             let recall = Command::Recall(Blocked { delegation, cause: Cause::Space });
             requests.push((Request::sessionless(recall), Bytes::new()));
@@ -244,16 +228,16 @@ impl Delegations {
         if !has_space && status.recalled.is_none() {
             status.recalled = Some(Cause::Space);
         }
-        // The holder estimates the leader's clock from this reading, to give times to its queued changes.
+        // The borrower estimates the leader's wall clock from this reading.
         status.answered = Some(wall_clock());
         Ok(Ok(status.into()))
     }
 }
 
-/// Give the grants among these entries a lifetime of 0, with which they begin no delegation.
+/// A grant with a lifetime of 0 begins no delegation.
 ///
-/// Removing their inodes would do that too, but the leader needs the list: the holder may be repeating a grant that has
-/// succeeded already, and the leader's response must then describe the granted inodes.
+/// Removing its inodes would do that too. But the borrower may be repeating a grant that has succeeded already, and the
+/// leader's response must then describe the granted inodes.
 fn disable_grants(entries: &mut [Queued]) {
     for entry in entries {
         if let QueuedStep::Grant(grant) = &mut entry.step {

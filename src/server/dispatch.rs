@@ -11,11 +11,9 @@ use keelfs_raft::Replica;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Passes Raft messages to the replica, and all others to the server.
 pub struct Dispatch {
     replica: Replica,
     server: Server,
-    /// Checks the requests of clients with scoped certificates, before they reach `server`.
     scoped: ScopedServer,
 }
 
@@ -25,16 +23,13 @@ impl Dispatch {
     }
 
     /// Answer peers and clients until `stop` is cancelled and every connection has ended.
-    ///
-    /// The large future is boxed and this function is never inlined, so that other crates do not compile it again.
     #[inline(never)]
     pub fn serve(self: Arc<Self>, port: Port, own: Identity, stop: CancellationToken) -> BoxFuture<'static, ()> {
         keelfs_net::Server::run(port, own, self, stop).boxed()
     }
 }
 
-/// Whether a message is a request of the client protocol, which nodes also send to each other. All lower kinds are
-/// Raft messages.
+/// Nodes also use the client protocol among themselves.
 fn is_client_protocol(message: &Message) -> bool {
     message.kind >= KIND_FIRST
 }
@@ -43,29 +38,24 @@ impl Handler for Dispatch {
     fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static {
         if is_client_protocol(&message) {
             let certificate_id = from.key;
-            // Only a caller with a scoped certificate has a `limit`.
             match &from.limit {
                 None => self.server.handle(from.node, message),
                 Some(scope) => self.scoped.handle(certificate_id, scope.clone(), message),
             }
         } else if from.node.is_some() {
-            // The caller is a node, and not a client.
             self.replica.handle(from, message)
         } else {
             ready(Message::refused("only nodes may send Raft messages")).boxed()
         }
     }
 
-    /// The estimated size of the response. The network layer starts on a response only when it has space for so many
-    /// bytes. No space is reserved for the response to a Raft message.
     fn answer_bytes(&self, message: &Message) -> usize {
         if is_client_protocol(message) { self.server.answer_bytes(message) } else { 0 }
     }
 
-    /// Whether this message counts as a use of the sender's certificate. `keelfs invite --list` shows which
-    /// certificates were used, so that the operator can revoke the unused ones, such as one that a failed `keelfs
-    /// setup` has left. Such a setup has sent only the three requests below, so they do not count. All other messages
-    /// count, including Raft messages, which do not decode as a `Request`.
+    /// `keelfs invite --list` shows which certificates were used, so that the operator can revoke the unused ones, such
+    /// as one that a failed `keelfs setup` has left. Such a setup has sent only the three requests below. Raft messages
+    /// do not decode as a `Request`, and so count.
     fn is_use_of_key(&self, message: &Message) -> bool {
         let request = Request::from_message(message);
         !matches!(request, Ok(Request::GetStatus(_) | Request::GetRoster(_) | Request::TestAddress(_)))
@@ -79,7 +69,6 @@ impl Handler for Dispatch {
         self.replica.admission().recall_release(node, start)
     }
 
-    /// Another node has rejected this one.
     fn expelled(&self, rejection: Rejection) {
         self.replica.admission().expelled(rejection);
     }

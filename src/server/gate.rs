@@ -1,9 +1,7 @@
 //! Lets many linearizable reads share one request for a read index.
 //!
-//! Before a follower without a lease answers a read, it asks the leader for a *read index*, which covers every
-//! completed change, and waits until it has applied that index. One such request to the leader is a *round*. Only one
-//! round runs at a time, and it serves every read that was waiting when it started. For example, read A starts a round,
-//! and the reads B and C arrive before the response. The first round serves only A, and a second one serves B and C.
+//! One such request to the leader is a *round*. Only one round runs at a time, and it serves every read that was
+//! waiting when it started.
 //!
 //! A read must never join a round that is already running: a write may have completed after that round started, and the
 //! round's index may be older than the write. (etcd issue 20418 shows the result of breaking this rule.)
@@ -20,20 +18,17 @@ use std::time::Instant;
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
-/// The most reads that wait at one time.
 const WAITING_MAX: usize = 65_536;
 
-/// The result of a round: an index at or above everything that completed before the round started.
 type RoundResult = Result<LogIndex, TryError>;
 
-/// Makes reads wait for the next round. Clones share the rounds.
+/// Clones share the rounds.
 #[derive(Clone)]
 pub(crate) struct ReadGate {
     rounds: Arc<Rounds>,
 }
 
 struct Rounds {
-    /// Asks the leader for a read index.
     start_round: Box<dyn Fn() -> BoxFuture<'static, RoundResult> + Send + Sync>,
     /// The round that has not started yet. `None`: no read waits for one.
     next: Mutex<Option<Shared<BoxFuture<'static, RoundResult>>>>,
@@ -56,17 +51,15 @@ impl ReadGate {
         ReadGate { rounds: Arc::new(rounds) }
     }
 
-    /// Wait for the next round, and return its result. If the deadline passes first, the read fails with `NoMajority`,
-    /// because no leader has supplied an index in time.
+    /// Wait for the next round, and return its result.
     pub(crate) async fn pass(&self, deadline: Instant) -> RoundResult {
         let _waiting = self.rounds.permits.try_acquire().map_err(|_| Unavailable::Overloaded)?;
-        // Join the round that has not started yet. The first read that needs such a round schedules it.
         let round = self.rounds.next.lock().get_or_insert_with(|| self.clone().schedule_round()).clone();
         timeout_at(deadline.into(), round).await.unwrap_or(Err(TryError::NoMajority))
     }
 
-    /// Start a round as soon as the running one has ended. The round is a task of its own, so that it continues for the
-    /// other reads if the read that has scheduled it is cancelled.
+    /// The round is a task of its own, so that it continues for the other reads if the read that has scheduled it is
+    /// cancelled.
     fn schedule_round(self) -> Shared<BoxFuture<'static, RoundResult>> {
         let round = tokio::spawn(async move {
             let _one_at_a_time = self.rounds.running.lock().await;

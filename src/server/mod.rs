@@ -2,16 +2,19 @@
 //!
 //! For example, a mount sends `Submit` with a write. `dispatch` passes the message to the [`Server`], and `requests`
 //! checks it. `leader` then proposes the command if this node leads, and otherwise forwards it to the leader. A query
-//! goes to `reading` instead, which answers from this node's state. If the client's certificate is restricted to a
-//! directory, or to reading, its requests first pass through `scoped`.
+//! goes to `reading` instead, which answers from this node's state. With a scoped certificate, requests first pass
+//! through `scoped`.
 //!
 //! Invariants:
 //!
 //! * A node reports a failure at once, and the client decides whether and where to try again. The node itself repeats
-//!   only three things. A query, and a command to take a snapshot, are repeated after they have waited for a mount to
-//!   send the changes that write-behind has queued. A read is repeated if its data was freed meanwhile.
+//!   only three things. A query, and a command to take a snapshot, are repeated after they have waited for a
+//!   delegation. A read is repeated if its data was freed meanwhile.
 //! * Requests that no correct client sends are refused here, before they reach the log: commands that only leaders
 //!   propose, a body whose length is not the command's, and sizes beyond the limits.
+//!
+//! Some methods return a boxed future and are `#[inline(never)]`, so that other crates do not compile these futures
+//! again.
 //!
 //! Each layer uses only itself and the layers above it.
 //!

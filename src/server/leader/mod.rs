@@ -1,8 +1,7 @@
-//! Requests of this node to the leader: to propose a command, to propose the *queued entries* of a mount with
-//! write-behind, and to get a *read index*, which covers every completed change.
+//! Requests of this node to the leader: to propose a command or queued entries, and to get a read index.
 //!
 //! If this node leads, a request goes to its own replica, and otherwise through a connection. Each function makes one
-//! *try*. Only clients repeat requests.
+//! try.
 //!
 //! Decision: a try ends as soon as another leader is known, not only when its time is up. For example, this node has
 //! forwarded a write to node 1, whose process is then paused with its connections open. Node 2 is elected. The try
@@ -29,31 +28,28 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
 
-/// How long the leader may take to return how many bytes can be written.
 const WRITABLE_TIME: Duration = Duration::from_secs(2);
-/// How long to wait for the successor of a leader whose process has ended. After the last message from that leader, the
-/// voters vote for no other node for `ELECTION_TIMEOUT_MAX`. Then the election starts, and the rest is a margin for it.
+/// How long to wait for the successor of a leader whose process has ended. The voters vote for no other node for
+/// `ELECTION_TIMEOUT_MAX`, and the rest is a margin for the election.
 const ELECTION_WAIT: Duration = ELECTION_TIMEOUT_MAX.saturating_add(HEARTBEAT_INTERVAL);
 
 /// How the leader makes sure that it still leads, before it gives out a read index.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaderCheck {
-    /// It answers at once while it is *trusted*: its clock says that no other node can have been elected.
+    /// It answers at once while it is trusted.
     UnlessTrusted,
     /// A majority confirms the leader in any case.
     ByMajority,
 }
 
-/// Where the leader is.
 enum LeaderPlace {
     ThisNode,
     Remote(SocketAddr),
 }
 
-/// The functions of a replica that this module uses. The trait exists so that tests can script a replica.
+/// The trait exists so that tests can script a replica.
 pub(crate) trait Proposer: Clone + Send + Sync + 'static {
-    /// Propose a command, unless it is *late*: `client_time`, the newest cluster time that its client knows, is too
-    /// old.
+    /// Propose a command, unless it is late by its `client_time`.
     fn propose(
         &self,
         request: fs::Request,
@@ -61,7 +57,6 @@ pub(crate) trait Proposer: Clone + Send + Sync + 'static {
         client_time: Option<ClusterTime>,
     ) -> impl Future<Output = Result<Outcome, TryError>> + Send;
     fn read_index(&self, check: LeaderCheck) -> impl Future<Output = Result<LogIndex, TryError>> + Send;
-    /// The leader, as far as this replica knows one.
     fn leader(&self) -> watch::Receiver<Option<NodeId>>;
     fn address(&self, node: NodeId) -> Option<SocketAddr>;
 }
@@ -91,16 +86,14 @@ impl Proposer for Replica {
 
 /// Sends this node's requests to whichever node leads.
 pub(crate) struct LeaderClient<P> {
-    /// The id of this node.
     own: NodeId,
     replica: P,
-    /// The connections to other nodes.
     pub(crate) links: Links,
 }
 
 impl<P: Proposer> LeaderClient<P> {
     pub(crate) fn new(own: Identity, replica: P) -> LeaderClient<P> {
-        // `own.node` is `None` only for a client, and a client has no replica. So the default, 0, is never used.
+        // `own.node` is `None` only for a client, which has no replica.
         LeaderClient { own: own.node.unwrap_or_default(), replica, links: Links::new(own) }
     }
 
@@ -109,7 +102,6 @@ impl<P: Proposer> LeaderClient<P> {
         *self.replica.leader().borrow() == Some(self.own)
     }
 
-    /// Have the leader propose a command. `client_time` is the newest cluster time that the command's client knows.
     /// `cut_off` resolves when this node has lost contact with any leader, which ends the try.
     pub(crate) async fn propose(
         &self,
@@ -134,7 +126,7 @@ impl<P: Proposer> LeaderClient<P> {
             }
         };
 
-        // From here on, the leader may have the command. So a try that is given up has an unknown outcome.
+        // From here on, the leader may have the command.
         let outcome = tokio::select! {
             outcome = self.while_leader_is(leader, deadline, proposed) => outcome,
             () = cut_off => Err(TryError::Unknown),
@@ -142,7 +134,6 @@ impl<P: Proposer> LeaderClient<P> {
         self.delay_if_unreachable(leader, deadline, outcome).await
     }
 
-    /// Forward a command to a leader that is another node.
     async fn propose_at(
         &self,
         to: Destination,
@@ -157,24 +148,22 @@ impl<P: Proposer> LeaderClient<P> {
             None => propose.into(),
         };
         let message = match request.message(body) {
-            // The header is the encoded request, without the body. The leader accepts no header beyond this size.
+            // The leader accepts no larger header.
             Ok(message) if message.header.len() <= COMMAND_BYTES_MAX => message,
-            // The command cannot be encoded, or is too large. Another try would not help, so refuse the command.
+            // Another try would not help.
             _ => return Ok(Err(Refusal::Invalid)),
         };
         let sent = self.links.call(to, message, deadline).await;
-        // Without a response, the outcome is unknown, unless the request has certainly not arrived.
         let (response, _) = sent.map_err(|error| lost(&error))?;
         match Propose::from_response(response) {
-            // The leader's storage has failed, or it has stopped. It may have sent the entry to other nodes before
-            // that, so the command may still be executed.
+            // The leader may have sent the entry to other nodes before it failed.
             Err(TryError::Stopped { .. } | TryError::Unreadable { .. }) => Err(TryError::Unknown),
             outcome => outcome,
         }
     }
 
-    /// Pass queued entries to the leader. If this node leads, `propose_here` is called instead. Unlike `propose`, this
-    /// has no `cut_off`: the server itself gives the try up when this node has lost contact with the leader.
+    /// If this node leads, `propose_here` is called. Unlike `propose`, this has no `cut_off`: the server itself gives
+    /// the try up.
     pub(crate) async fn flush<F: Future<Output = Tried<Box<DelegationStatus>>>>(
         &self,
         flush: Flush,
@@ -206,14 +195,12 @@ impl<P: Proposer> LeaderClient<P> {
         let index = self.while_leader_is(leader, deadline, requested).await;
         match self.delay_if_unreachable(leader, deadline, index).await {
             Ok(index) => Ok(index),
-            // The client must learn if this node has stopped. After any other error, even the stop of a leader that is
-            // another node, a new try may succeed. So all those errors become `Unknown`.
+            // The client must learn if this node has stopped. After any other error, a new try may succeed.
             Err(TryError::Stopped { why }) if leader == self.own => Err(TryError::Stopped { why }),
             Err(_) => Err(TryError::Unknown),
         }
     }
 
-    /// Get a read index from a leader that is another node.
     async fn read_index_at(
         &self,
         to: Destination,
@@ -228,8 +215,8 @@ impl<P: Proposer> LeaderClient<P> {
         Ok(index)
     }
 
-    /// Ask the leader for the bytes that the disks of a majority have space for. `None`: this node leads, or the leader
-    /// is unknown or does not answer.
+    /// The bytes that the disks of a majority have space for. `None`: this node leads, or the leader is unknown or does
+    /// not answer.
     pub(crate) async fn writable_bytes(&self, deadline: Instant) -> Option<u64> {
         let leader = (*self.replica.leader().borrow())?;
         let Ok(LeaderPlace::Remote(address)) = self.locate(leader) else { return None };
@@ -238,7 +225,6 @@ impl<P: Proposer> LeaderClient<P> {
         self.links.ask(to, GetWritable {}, Bytes::new(), deadline).await.ok().map(|(bytes, _)| bytes)
     }
 
-    /// The leader, as soon as one is known.
     async fn wait_for_leader(&self, deadline: Instant) -> Result<NodeId, TryError> {
         let mut leader = self.replica.leader();
         let known = timeout_at(deadline.into(), leader.wait_for(Option::is_some)).await;
@@ -256,7 +242,6 @@ impl<P: Proposer> LeaderClient<P> {
         }
     }
 
-    /// Wait for `result`. If the deadline passes, or another node than `leader` leads, the outcome is unknown.
     async fn while_leader_is<T>(
         &self,
         leader: NodeId,
@@ -269,9 +254,8 @@ impl<P: Proposer> LeaderClient<P> {
         }
     }
 
-    /// Return `result`. But if it says that the leader was unreachable, first wait for the election of another leader.
-    /// A client pauses ever longer between failed tries, and could be in a long pause when the election ends. With this
-    /// wait, its next try comes right after the election.
+    /// If the leader was unreachable, wait for the election of another one. A client pauses ever longer between failed
+    /// tries, and could be in a long pause when the election ends.
     async fn delay_if_unreachable<T>(
         &self,
         leader: NodeId,
@@ -279,15 +263,13 @@ impl<P: Proposer> LeaderClient<P> {
         result: Result<T, TryError>,
     ) -> Result<T, TryError> {
         if matches!(result, Err(TryError::Unavailable(Unavailable::Unreachable))) {
-            // Use at most half of the remaining time. The client must still get this response, which says that nothing
-            // was proposed, and have time to try another node.
+            // The client must still learn that nothing was proposed, and have time to try another node.
             let time = ELECTION_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 2);
             let _ = timeout(time, self.until_replaced(leader)).await;
         }
         result
     }
 
-    /// Resolves when another node than `node` is known to lead.
     async fn until_replaced(&self, node: NodeId) {
         let mut leader = self.replica.leader();
         let is_other = |known: &Option<NodeId>| known.is_some_and(|known| known != node);

@@ -17,17 +17,10 @@ use tokio::time::timeout_at;
 const READ_TRIES: usize = 8;
 
 impl Reader {
-    /// Read at most [`READ_BYTES_MAX`] bytes of a file. The result also says whether a client may cache them.
+    /// Read at most [`READ_BYTES_MAX`] bytes of a file.
     pub(crate) async fn read(&self, range: FileRange, options: ReadOptions) -> Tried<(LeasedHead, Bytes)> {
         self.must_be_data_node()?;
 
-        // Get a state that is fresh enough. For that, `with_state` needs two facts about the read:
-        //
-        // * Its *blockers*: the delegations under which a mount with write-behind may have unsent changes of the file.
-        //   The read waits until these delegations have ended.
-        // * Its *dependencies*: the objects whose change would outdate the bytes. A client may cache the bytes only if
-        //   the response lists these objects.
-        //
         // `with_state` may ask several times, and listing the extents of the range may be slow. So ask about an empty
         // range, which has the same version, blockers and dependencies as the real one.
         let empty = content_query(FileRange { length: 0, ..range });
@@ -58,15 +51,13 @@ impl Reader {
                 Err(error) => error,
             };
 
-            // The log reclaims replaced data even during a read. So the error is real only if the newest state still
-            // refers to the same data.
+            // The error is real only if the newest state still refers to the same data.
             state = self.replica.state();
             if content(&state, query).as_ref() == Ok(&wanted) {
                 return Err(error);
             }
             tries += 1;
             if tries == READ_TRIES {
-                // Give up, and tell the client that the file has changed, or why it cannot be read any more.
                 let refusal = match content(&state, query) {
                     Ok(newest) => Refusal::VersionMismatch { current: newest.version },
                     Err(refusal) => refusal,
@@ -76,7 +67,6 @@ impl Reader {
         }
     }
 
-    /// Read the bytes to which the pieces of `content` refer. The [`Head`] has the version and the size of the file.
     pub(super) async fn read_content(&self, content: &Content, deadline: Instant) -> Result<(Head, Bytes), TryError> {
         let read = timeout_at(deadline.into(), self.read_pieces(&content.pieces, deadline)).await;
         let bytes = read.unwrap_or(Err(Unavailable::SlowRead.into()))?;
@@ -88,10 +78,9 @@ pub(super) fn content_query(FileRange { ino, offset, length }: FileRange) -> Que
     Query::Content { ino, offset, length: length.min(READ_BYTES_MAX).into() }
 }
 
-/// Run a [`content_query`], which says where the bytes of a range are.
 pub(super) fn content(state: &State, query: &Query) -> Result<Content, Refusal> {
-    // `answer` first moves the node's other tasks to another thread, and then calls `state.answer`. The move is worth
-    // its cost only for a range with many extents.
+    // `answer` moves the node's other tasks to another thread, which is worth its cost only for a range with many
+    // extents.
     let is_slow =
         matches!(*query, Query::Content { ino, offset, length } if state.has_many_extents(ino, offset, length));
     let found = if is_slow { answer(state, query) } else { state.answer(query) };

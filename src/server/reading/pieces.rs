@@ -1,11 +1,8 @@
-//! Reads the bytes of a file from the log.
+//! Reads the bytes of a file from the log, or from another node if this disk has lost them.
 //!
-//! The state describes a range of a file as a list of *pieces*. A piece is either a part of the *body*, the data, of a
-//! log entry, or a hole, which reads as zeros. For example, a range consists of 8 KiB of the body of entry 41, and a
-//! hole. The node reads the bodies from its log. If its disk has lost a piece, it fetches the piece from another node.
-//!
-//! After many small writes, a range can have thousands of pieces. So consecutive pieces form a *batch*, which another
-//! thread reads in one call, and several batches are read in parallel.
+//! The state describes a range of a file as a list of *pieces*: parts of bodies, and holes. After many small writes, a
+//! range can have thousands of pieces. So consecutive pieces form a *batch*, which another thread reads in one call,
+//! and several batches are read in parallel.
 
 use super::reader::Reader;
 use bytes::{Bytes, BytesMut};
@@ -18,19 +15,15 @@ use std::time::{Duration, Instant};
 
 /// How long one node may take to send a piece that this disk has lost.
 const FETCH_TIME: Duration = Duration::from_secs(3);
-/// The pieces of one read are split into batches. This is the most batches that are read at the same time.
 const BATCHES_AT_ONCE: usize = 8;
-/// The most pieces in one batch.
 const BATCH_PIECES_MAX: usize = 4096;
 
 impl Reader {
-    /// The concatenated bytes of these pieces. Many pieces are read in parallel batches.
     pub(super) async fn read_pieces(&self, pieces: &[Piece], deadline: Instant) -> Result<Bytes, TryError> {
         match pieces {
             [] => Ok(Bytes::new()),
             [piece] => self.read_piece(*piece, deadline).await,
             _ => {
-                // Spread the pieces evenly over the parallel batches: 80 pieces make 8 batches of 10.
                 let batch_length = pieces.len().div_ceil(BATCHES_AT_ONCE).min(BATCH_PIECES_MAX);
                 let reads: Vec<_> = pieces.chunks(batch_length).map(|batch| self.read_batch(batch, deadline)).collect();
                 let parts: Vec<Bytes> = stream::iter(reads).buffered(BATCHES_AT_ONCE).try_collect().await?;
@@ -74,26 +67,25 @@ impl Reader {
         if bytes.len() == part.length as usize { Ok(bytes) } else { Err(StorageError::NoBody { index: part.index.0 }) }
     }
 
-    /// Fetch a part that this disk has lost, and start the repair of the local body. The other nodes are asked in turn,
-    /// until one sends the part. `damage` is the error of the local read.
+    /// Fetch a part that this disk has lost, and start the repair of the local body. `damage` is the error of the local
+    /// read.
     async fn fetch(&self, part: BodyPart, damage: StorageError, deadline: Instant) -> Result<Bytes, TryError> {
         let others = self.replica.members().into_iter().filter(|(node, _)| *node != self.replica.id());
         for (node, address) in others {
             let to = Destination { address, node: Some(node), lane: ConnectionKind::Bulk };
             let deadline = deadline.min(Instant::now() + FETCH_TIME);
-            // `self.leader` only provides its connections here, which can reach any node.
+            // The connections of `self.leader` can reach any node.
             match self.leader.links.ask(to, FetchBody { part }, Bytes::new(), deadline).await {
                 Ok(((), bytes)) if bytes.len() == part.length as usize => {
                     tracing::debug!("read entry {} from node {node}, because here {damage}", part.index.0);
                     self.replica.repair_body(part.index, &damage);
                     return Ok(bytes);
                 }
-                // Try the next node.
                 _ => {}
             }
         }
 
-        // No node has sent the part. If the body is damaged here, make this node's status say so.
+        // If the body is damaged here, make this node's status say so.
         self.replica.examine_body(part.index).await;
         Err(TryError::Unreadable { why: damage.to_string() })
     }

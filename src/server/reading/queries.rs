@@ -1,12 +1,4 @@
 //! Answers to queries, and to the request for the free space.
-//!
-//! A node answers a query from its own state, once that state is fresh enough. [`Reader::with_state`] does the waiting.
-//! This file tells that function two things about each query:
-//!
-//! * Its *blockers*. A mount with write-behind queues changes of the inodes that are delegated to it. If such changes
-//!   could alter the answer, the delegation blocks the query, and must end first.
-//! * Its *dependencies*: the inodes and names whose change would outdate the answer. A client with a lease caches the
-//!   answer until a dependency changes.
 
 use super::reader::{ReadOptions, Reader};
 use keelfs_fs::{Answer, Ino, Query, Refusal, State};
@@ -16,11 +8,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 impl Reader {
-    /// Answer a query. The result also says whether a client may cache the answer.
     pub(crate) async fn query(&self, query: &Query, options: ReadOptions) -> Result<LeasedAnswer, TryError> {
-        // `with_state` would ask for a lease, which lets this node answer without the leader, but makes each change
-        // wait for this node. The query for `statfs` depends on all files, so a lease cannot answer it: do not ask for
-        // one. A query that accepts a stale answer (`Nearest`) never asks for a lease, and can take the usual path.
+        // `with_state` would ask for a lease, which makes each change wait for this node. But the query for `statfs`
+        // depends on all files, so a lease cannot answer it. `Nearest` never asks for a lease.
         if matches!(query, Query::Space { .. }) && options.freshness != Freshness::Nearest {
             self.must_be_data_node()?;
             let state = self.state(options.freshness, options.deadline).await?;
@@ -31,7 +21,6 @@ impl Reader {
         let evaluate = |state: &Arc<State>| {
             let answer = self.answer_with_log(state, query);
             let dependencies = state.dependencies(query, &answer);
-            // Name the inodes in the answer that have no extended attributes, which saves the client a query for each.
             let without_xattrs = inodes(&answer).filter(|ino| state.has_no_xattrs(*ino)).collect();
             ((answer, without_xattrs), dependencies)
         };
@@ -40,8 +29,7 @@ impl Reader {
         Ok(LeasedAnswer { answer, dependencies, without_xattrs })
     }
 
-    /// Answer a query from a state. One query needs this node's log too: the sizes of snapshots depend on the lengths
-    /// of the bodies.
+    /// The sizes of snapshots depend on the lengths of the bodies, which only the log knows.
     fn answer_with_log(&self, state: &State, query: &Query) -> Result<Answer, Refusal> {
         match query {
             Query::SnapshotSizes => {
@@ -52,13 +40,11 @@ impl Reader {
         }
     }
 
-    /// The total and the free space. The free bytes are those that a majority's disks have space for, beside their
-    /// reserves. Only the leader knows that number, so a follower asks the leader. If the leader does not answer, the
-    /// follower reports the free space of its own disk.
+    /// The free bytes are those that a majority's disks have space for, which only the leader knows. If the leader does
+    /// not answer, a follower reports the free space of its own disk.
     ///
-    /// The total is not the size of a disk, but the free bytes plus the bytes of this node's log, which has all data.
+    /// The total is not the size of a disk, but the free bytes plus the bytes of this node's log.
     pub(crate) async fn capacity(&self, deadline: Instant) -> Capacity {
-        // `None`: this node is the leader itself, or has got no answer from the leader.
         let free_bytes = match self.leader.writable_bytes(deadline).await {
             Some(bytes) => bytes,
             None => self.replica.writable_bytes(),
@@ -67,7 +53,6 @@ impl Reader {
     }
 }
 
-/// Answer a query from a state. A slow query lets another thread take over the other tasks meanwhile.
 pub(super) fn answer(state: &State, query: &Query) -> Result<Answer, Refusal> {
     if query.may_take_long() { compute(|| state.answer(query)) } else { state.answer(query) }
 }

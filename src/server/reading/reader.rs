@@ -1,22 +1,13 @@
 //! The [`Reader`], and how it gets a state that is fresh enough for an answer.
 //!
-//! A linearizable answer must reflect every change that completed before the query began. So a node asks the leader for
-//! a *read index*, a log index that covers all those changes, and waits until it has applied that index. A client may
-//! also accept a stale answer ([`Freshness::Nearest`]), or demand that a majority confirms the read index
-//! ([`Freshness::Confirmed`]).
+//! For a linearizable answer, a node asks the leader for a *read index*, a log index that covers all completed changes,
+//! and waits until it has applied that index. A node with a lease needs no read index ([`Replica::leases`]).
 //!
-//! A node with a *lease* needs no read index, because no change becomes visible before that node has heard of it
-//! ([`Replica::leases`]). The node computes the answer and its *dependencies*: the objects whose change would outdate
-//! the answer. If a change of a dependency may be visible but is not applied here yet, the node waits for that change,
-//! and computes the answer again.
+//! A borrower may have changes that no node knows yet. If a query needs a borrowed inode, the delegation is a
+//! *blocker*. The node recalls the delegation, and then runs the query again.
 //!
-//! A mount with write-behind holds a *delegation* of some inodes, and may have changes of them that no node knows yet.
-//! If a query needs such an inode, the delegation is a *blocker*. The node *recalls* the delegation, which makes the
-//! mount send its changes, and then runs the query again.
-//!
-//! A *witness* is a node that votes, but does not keep the contents of files. It answers only queries that may be
-//! stale, and otherwise makes its clients try the next node. It gets no lease, because each change would then have to
-//! wait for the witness, which may be the slowest machine.
+//! A witness answers only queries that may be stale, and otherwise makes its clients try the next node. It gets no
+//! lease, because each change would then have to wait for the witness, which may be the slowest machine.
 
 use crate::delegations::Delegations;
 use crate::gate::ReadGate;
@@ -30,29 +21,24 @@ use keelfs_raft::{LocalAnswer, Replica};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Answers queries and reads of files, from the current state or from a *view*, an older state kept for a backup.
+/// Answers queries and reads of files, from the current state or from a view.
 pub(crate) struct Reader {
     pub(super) replica: Replica,
     pub(super) leader: Arc<LeaderClient<Replica>>,
-    /// Lets many reads share one request for a read index.
     gate: ReadGate,
     pub(crate) delegations: Delegations,
 }
 
-/// The conditions under which a query or a read is answered.
 #[derive(Clone, Copy)]
 pub(crate) struct ReadOptions {
     pub freshness: Freshness,
-    /// The session of the client if it holds a delegation, which then does not block the client's own reads. Otherwise
-    /// 0, which is the number of no session.
+    /// The session whose delegation does not block the read; 0: none.
     pub borrower: SessionId,
     pub deadline: Instant,
 }
 
-/// The result of one look at a state.
 enum Evaluation<T> {
     Done(T),
-    /// These delegations must end first.
     Blocked(Vec<Blocked>),
 }
 
@@ -66,12 +52,11 @@ impl Reader {
         Reader { delegations: Delegations::new(replica.clone(), leader.clone()), replica, leader, gate }
     }
 
-    /// Fails on a witness. Clients of all releases try another node after this error.
+    /// Clients of all releases try another node after this error.
     pub(super) fn must_be_data_node(&self) -> Result<(), TryError> {
         if self.replica.is_witness() { Err(Unavailable::Witness.into()) } else { Ok(()) }
     }
 
-    /// An index at or above everything that completed before this call.
     async fn read_index(&self, freshness: Freshness, deadline: Instant) -> Result<LogIndex, TryError> {
         if freshness == Freshness::Confirmed {
             return self.leader.read_index(LeaderCheck::ByMajority, deadline).await;
@@ -84,10 +69,8 @@ impl Reader {
         }
     }
 
-    /// The published state, as fresh as requested.
     pub(super) async fn state(&self, freshness: Freshness, deadline: Instant) -> Result<Arc<State>, TryError> {
         self.replica.check_running()?;
-        // `Bug::LocalRead` is a deliberate bug that the tests must find: it skips the wait, and so gives stale answers.
         if freshness != Freshness::Nearest && !bugs::is_enabled(Bug::LocalRead) {
             let index = self.read_index(freshness, deadline).await?;
             let is_applied = self.replica.wait_applied(index, deadline).await;
@@ -100,11 +83,9 @@ impl Reader {
 
     /// Compute a value from a state that is as fresh as requested. Both functions may be called several times.
     ///
-    /// `blockers` returns the delegations that hold something which the value needs. They are recalled first, unless a
-    /// stale value is enough.
-    ///
-    /// `evaluate` returns the value and its dependencies, or `None` if these are unknown. The result includes the
-    /// dependencies only if a client may cache the value.
+    /// The `blockers` are recalled first, unless a stale value is enough. `evaluate` returns the value and its
+    /// dependencies, or `None` if these are unknown. The result includes the dependencies only if a client may cache
+    /// the value.
     pub(crate) async fn with_state<T>(
         &self,
         ReadOptions { freshness, deadline, .. }: ReadOptions,
@@ -119,16 +100,15 @@ impl Reader {
         let evaluate_unless_blocked = |state: &Arc<State>| {
             let delegations = if freshness == Freshness::Nearest { Vec::new() } else { blockers(state) };
             if !delegations.is_empty() {
-                // The list of blockers may be stale, because it never reaches the client. So name no dependencies: a
-                // node with a lease then has no change to wait for, and the recall begins at once.
+                // The list of blockers may be stale, because it never reaches the client. Without dependencies, the
+                // recall begins at once.
                 return (Evaluation::Blocked(delegations), no_dependencies());
             }
             let (value, dependencies) = evaluate(state);
             (Evaluation::Done(value), dependencies)
         };
         loop {
-            // Answer under this node's lease if possible. Otherwise get a state that is fresh enough, and answer from
-            // that; no client may cache such an answer.
+            // No client may cache an answer that was not given under this node's lease.
             let under_lease = match freshness {
                 Freshness::Linearizable => self.replica.leases().answer(deadline, &evaluate_unless_blocked).await,
                 Freshness::Nearest | Freshness::Confirmed => None,

@@ -1,10 +1,6 @@
 //! A *view* is the state at one log index, which this node keeps while a client such as `keelfs backup` reads from it.
 //!
-//! A backup takes many requests, and reads them all from one view, so that it saves the tree of one moment.
-//!
-//! A view must not lack changes that programs have already made. But a mount with write-behind can hold a *delegation*
-//! of some inodes, and queue its changes of them locally. So before the node keeps a view, it *recalls* each delegation
-//! that is in the way, each *blocker*. The holder then sends its queue, and gives the inodes back.
+//! A backup reads everything from one view, so that it saves the tree of one moment.
 
 use super::files::{content, content_query};
 use super::queries::answer;
@@ -16,25 +12,22 @@ use std::sync::Arc;
 use std::time::Instant;
 
 impl Reader {
-    /// Keep a linearizable state as a view for a backup, and return its index. `None`: the node has too many views.
+    /// Keep a linearizable state as a view, and return its index. `None`: the node has too many views.
     ///
     /// Nothing below `path` may be delegated in that state. Otherwise the view could lack a change that is still in the
-    /// holder's queue, but contain a later change of another client. The backup would then have a tree that no program
-    /// has ever seen.
+    /// borrower's queue, but contain a later change of another client. The backup would then have a tree that no
+    /// program has ever seen.
     pub(crate) async fn keep_view(&self, path: Bytes, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
-        // A witness lacks the contents of most files, so it makes the client try another node.
         self.must_be_data_node()?;
         let views = self.replica.views();
         let resolve_path = Query::Resolve { path };
         let blockers_in = |state: Arc<State>| match state.answer(&resolve_path) {
             Ok(Answer::Attributes(found)) => state.delegations_below(found.ino, Cause::View),
-            // The path does not exist, but its creation may be in a holder's queue. The second argument names a session
-            // whose delegation does not count. Here all delegations count, and no session has the number 0.
+            // The path does not exist, but its creation may be in a borrower's queue.
             _ => state.blockers(&resolve_path, SessionId(0)),
         };
 
-        // Wait until this node's state is fresh. The returned state is not needed, because `views.keep` takes the
-        // newest state itself. If that view has blockers, give it up, recall them, and try again with a newer state.
+        // Only wait for a fresh state: `views.keep` takes the newest state itself.
         self.state(Freshness::Linearizable, deadline).await?;
         loop {
             let Some(at) = views.keep() else { return Ok(None) };
@@ -53,7 +46,7 @@ impl Reader {
         Ok(self.kept_state(at).and_then(|state| answer(&state, query)))
     }
 
-    /// Read at most `READ_BYTES_MAX` bytes of a file from the view at this index.
+    /// Read at most `READ_BYTES_MAX` bytes.
     pub(crate) async fn read_view(&self, at: LogIndex, range: FileRange, deadline: Instant) -> Tried<(Head, Bytes)> {
         match self.kept_state(at).and_then(|state| content(&state, &content_query(range))) {
             Ok(content) => Ok(Ok(self.read_content(&content, deadline).await?)),
@@ -61,7 +54,7 @@ impl Reader {
         }
     }
 
-    /// The state of the view at this index. The protocol reports a view that has ended as `SessionEnded`.
+    /// The protocol reports a view that has ended as `SessionEnded`.
     fn kept_state(&self, at: LogIndex) -> Result<Arc<State>, Refusal> {
         self.replica.views().get(at).ok_or(Refusal::SessionEnded)
     }

@@ -1,14 +1,6 @@
 //! Requests that change the state: the commands of clients and of nodes, and the queued entries of write-behind.
 //!
-//! For example, a mount sends `Submit` with a write. Its node checks the command, and has the leader propose it. If the
-//! leader is another node, the command arrives there as `Propose`, and is checked again. So a command that no correct
-//! client sends is refused before it reaches the log.
-//!
-//! A client sends the newest cluster time that it knows with each command, as `client_time`. If that time is too old,
-//! the command may have been delayed on its way, and the leader refuses it as *late*.
-//!
-//! `wait_ms` is how long the sender of a request waits for the response. `from` is the node that has sent the request,
-//! or `None` for a client. The session 0 means "no session".
+//! A command is checked at the client's node, and again when it arrives at the leader as `Propose`.
 
 use super::parts::{Server, respond};
 use super::waiting::within;
@@ -32,8 +24,7 @@ impl Server {
         client_time: Option<ClusterTime>,
     ) -> (Response, Bytes) {
         let tried = self.submit(submit.request, body, client_time, deadline(submit.wait_ms)).await;
-        // `uncertain` warns the client that an earlier try of the command may have been executed. This node never has
-        // to warn: when a try has an unknown outcome, `submit` returns that error, and makes no further try.
+        // This node makes no further try after an unknown outcome, so the result is never `uncertain`.
         let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
         (respond::<Submit>(executed), self.time_as_body())
     }
@@ -47,10 +38,9 @@ impl Server {
         deadline: Instant,
     ) -> Tried<Reply> {
         let replica = &self.inner.replica;
-        // The *format* of the state decides which commands the cluster may use. Upgrades raise the format.
         let is_too_new = || request.command.format() > replica.state().format();
-        // This node may lag, and still have an old format. A new cluster, for example, raises its format just before it
-        // opens the first session. So catch up with the client's session, and test the format again below.
+        // This node may lag, and still have an old format: a new cluster raises its format just before it opens the
+        // first session. So catch up with the client's session, and test the format again below.
         if is_too_new() {
             // The id of a session is the index of the entry that has opened it.
             let session_entry = fs::LogIndex(request.session.0);
@@ -64,8 +54,7 @@ impl Server {
         if let Err(refusal) = may_be_proposed(&request, &body, client_time) {
             return Ok(Err(refusal));
         }
-        // Do not forward a command beyond the cluster's format: the leader may run an earlier release, which could not
-        // decode it.
+        // The leader may run an earlier release, which could not decode the command.
         if is_too_new() {
             return Ok(Err(Refusal::Unsupported));
         }
@@ -80,9 +69,8 @@ impl Server {
         self.propose_and_await_recall(request, body, client_time, deadline).await
     }
 
-    /// Have the leader propose a command. If the command needs an inode that is delegated to another mount, it is
-    /// refused, which *recalls* the delegation: that mount is asked to give its inodes back. This node then waits for
-    /// the end of the delegation, and normally leaves the next try to the client, with [`TryError::Borrowed`].
+    /// If a delegation blocks the command, the refusal recalls that delegation. This node then waits for its end, and
+    /// normally leaves the next try to the client.
     async fn propose_and_await_recall(
         &self,
         mut request: fs::Request,
@@ -90,11 +78,10 @@ impl Server {
         client_time: Option<ClusterTime>,
         deadline: Instant,
     ) -> Tried<Reply> {
-        // Only a command for snapshots is proposed again here, because it needs a moment without any delegation. If the
-        // next try were left to the client, mounts would get new delegations in the meantime.
+        // A command for snapshots needs a moment without any delegation. If the next try were left to the client,
+        // mounts would get new delegations in the meantime.
         let snapshot_request = matches!(request.command, Command::Snapshot(_)).then(|| request.clone());
         loop {
-            // The try is given up if this node loses contact with the leader.
             let cut_off = self.until_leaderless();
             let outcome = self.inner.leader.propose(request, body.clone(), client_time, deadline, cut_off).await?;
             let Err(Refusal::Delegated(blocked)) = outcome else { return Ok(outcome) };
@@ -116,8 +103,8 @@ impl Server {
         body: Bytes,
         client_time: Option<ClusterTime>,
     ) -> (Response, Bytes) {
-        // `may_be_proposed` has the rules for clients. A node is exempt from them for three commands: the recall of a
-        // delegation, the end of its dead mount's session, and the report of its own start.
+        // A node is exempt from the rules for clients for three commands: the recall of a delegation, the end of its
+        // dead mount's session, and the report of its own start.
         let is_recall_or_end = matches!(request.command, Command::Recall(_) | Command::EndSession { .. });
         let is_allowed_for_node = (from.is_some() && is_recall_or_end) || is_own_start(from, &request);
         let outcome = match may_be_proposed(&request, &body, client_time) {
@@ -137,8 +124,7 @@ impl Server {
         matches!(tried, Ok(Ok(_)))
     }
 
-    /// The body of a response to a command: the newest cluster time that this node knows, from its state or from the
-    /// leader's last response. The client sends that time with its next commands, as `client_time`.
+    /// The body of a response to a command: the newest cluster time that this node knows.
     pub(crate) fn time_as_body(&self) -> Bytes {
         let own_time = self.inner.replica.state().cluster_time();
         let leader_time = *self.inner.leader.links.heard.lock();
@@ -146,7 +132,6 @@ impl Server {
         Bytes::copy_from_slice(&newest.0.to_le_bytes())
     }
 
-    /// Handle a `Flush`, with which a mount with write-behind sends its queued changes.
     pub(super) async fn respond_to_flush(&self, from: Option<NodeId>, flush: Flush, body: Bytes) -> Response {
         let sender = if from.is_some() { FlushSender::ForwardingNode } else { FlushSender::Borrower };
         // A forwarding node has counted the bytes already.
@@ -156,8 +141,8 @@ impl Server {
         respond::<Flush>(self.flush(flush, body, sender).boxed().await)
     }
 
-    /// Pass the queued entries of a mount with write-behind on to the leader. Gives up when this node has lost contact
-    /// with the leader, which is safe, because the mount may always send the entries again.
+    /// Gives up when this node has lost contact with the leader. That is safe, because the mount may always send the
+    /// entries again.
     pub(crate) async fn flush(
         &self,
         flush: Flush,
@@ -177,7 +162,7 @@ impl Server {
     }
 }
 
-/// Whether the request reports the start of the node that sent it. No node may report the start of another one.
+/// No node may report the start of another one.
 pub(super) fn is_own_start(from: Option<NodeId>, request: &fs::Request) -> bool {
     matches!(&request.command, Command::Node(NodeCommand::Start { node, .. }) if from == Some(*node))
         && request.session == SessionId(0)
@@ -198,8 +183,7 @@ pub(super) fn may_be_proposed(
     if has_session != needs_session {
         return Err(Refusal::Invalid);
     }
-    // When the leader refuses a command as late, it keeps the body for a while, and the client repeats the command
-    // without a body. So a command with a time may lack its body. If the leader no longer has it, the leader refuses.
+    // The repetition of a late command may lack its body (see `BODY_DROPPED`).
     if client_time.is_some() && body.is_empty() {
         return Ok(());
     }

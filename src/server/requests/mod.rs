@@ -1,21 +1,12 @@
 //! The response to each request.
 //!
 //! [`Server::handle`] decodes a message, and the `match` in `Server::execute` calls the handler for its type of
-//! request. For example, `Submit` with a write goes to [`Server::submit`], which checks the command, and has the leader
-//! propose it. `RunQuery` goes to the `Reader`. A request waits for the leader only while this node is in contact
-//! with a leader, so that the client of a node that is cut off soon tries another node.
+//! request. Many handlers get these values:
 //!
-//! Many handlers get these values:
-//!
-//! * `wait_ms`: how long the client waits for the response.
-//! * `client_time`: the newest cluster time that the client of a command knows. The leader refuses the command as
-//!   *late* if that time is too old. `None`: the request carries no time.
-//! * `borrower`: the client's session, if the client has a *delegation*: the sole right to change some inodes, for
-//!   write-behind. A read of such an inode normally ends the delegation first, but the holder's own read must not.
-//!   Other clients have the session 0, which here and elsewhere means "no session".
-//!
-//! This file has the decoding and the `match`. `parts` defines the [`Server`], and `waiting` limits how long a request
-//! waits. The handlers are in `commands`, `reads`, `watches`, `sessions`, `admin` and `units`.
+//! * `from`: the sending node, or `None` for a client.
+//! * `client_time`: the newest cluster time that the client of a command knows, if the request carries one.
+//! * `borrower`: the session whose delegation does not block the read. The session 0 means "no session", here and
+//!   elsewhere.
 
 mod admin;
 mod commands;
@@ -44,8 +35,7 @@ use std::net::SocketAddr;
 use waiting::within;
 
 impl Server {
-    /// Answer one message, within the time that it allows. `from` is the sending node, or `None` for a client. The
-    /// future is boxed for the same reason as that of `answer`.
+    /// Answer one message, within the time that it allows.
     #[inline(never)]
     pub fn handle(&self, from: Option<NodeId>, message: Message) -> BoxFuture<'static, Message> {
         let server = self.clone();
@@ -61,7 +51,7 @@ impl Server {
         .boxed()
     }
 
-    /// Decode and check the request in a message. `Err` is the message that refuses an invalid request.
+    /// `Err` is the message that refuses an invalid request.
     pub(crate) fn decode(message: &Message) -> Result<Request, Message> {
         if message.header.len() > COMMAND_BYTES_MAX {
             return Err(Message::refused("the request is too large"));
@@ -71,14 +61,11 @@ impl Server {
         Ok(request)
     }
 
-    /// The most bytes that the response to this message may have; 0 if it is always small. The network layer starts on
-    /// a response only when it has memory for so many bytes ([`Handler`](keelfs_net::Handler)).
+    /// The most bytes that the response to this message may have; 0 if it is always small.
     pub fn answer_bytes(&self, message: &Message) -> usize {
         Request::from_message(message).map_or(0, |request| request.response_bytes())
     }
 
-    /// Answer one request. Returns the response and its body. The future is boxed, so that the compiler does not build
-    /// it again in each crate that awaits it.
     #[inline(never)]
     pub(crate) fn answer(
         &self,
@@ -90,10 +77,8 @@ impl Server {
     }
 
     async fn execute(&self, from: Option<NodeId>, request: Request, body: Bytes) -> (Response, Bytes) {
-        // A request may come in a wrapper that adds the client's time, or the holder. Take these wrappers off.
         let (request, client_time) = request.without_time();
         let (request, borrower) = request.without_borrower();
-        // Measure the duration until this guard is dropped. `position` is the number of the request's type.
         let _timed = self.inner.requests.begin(request.position());
         let ServerParts { replica, reader, .. } = &*self.inner;
         let response = match request {
@@ -115,8 +100,7 @@ impl Server {
             Request::ReadIndex(ask) => respond::<ReadIndex>(within(deadline(ask.wait_ms), replica.read_index()).await),
             Request::ConfirmIndex(confirm) => self.confirm_index(confirm).await,
             Request::NameSession(name) => self.name_session(name),
-            // The path is the part of the tree that the client may read. Clients with a scoped certificate do not get
-            // here: `scoped` calls `keep_view` itself, with their directory.
+            // Scoped clients do not get here: `scoped` calls `keep_view` itself, with their directory.
             Request::KeepView(keep) => self.keep_view(keep, "/".into()).await,
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(reader.query_view(at, &query)),
             Request::EndView(end) => self.end_view(end),
@@ -142,7 +126,6 @@ impl Server {
             Request::ChangeMembers(change) => self.change_members(change).await,
             Request::TestAddress(test) => respond::<TestAddress>(Ok(reaches(&test.node_address, test.token).await)),
 
-            // These are the wrappers that were taken off above.
             Request::TimelySubmit(_) | Request::TimelyPropose(_) | Request::BorrowerRead(_) => {
                 unreachable!("unwrapped")
             }
@@ -151,7 +134,6 @@ impl Server {
     }
 }
 
-/// Lets a client in the node's own process use this server without a connection.
 impl LocalNode for Server {
     fn identity(&self) -> &Identity {
         &self.inner.own

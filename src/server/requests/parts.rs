@@ -1,8 +1,4 @@
 //! The [`Server`], and what all its handlers share.
-//!
-//! A node answers many requests at once, each with a clone of one [`Server`]. A *handler* is the method that answers
-//! one type of request, and the [parent module](super) chooses it. Commands go on to the leader. Queries and reads are
-//! answered from this node's replica.
 
 use crate::leader::LeaderClient;
 use crate::open_files::OpenFilesPoll;
@@ -14,33 +10,23 @@ use keelfs_raft::Replica;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
-/// Answers the requests of clients, and those that nodes make for their clients. Messages of a kind below
-/// [`KIND_FIRST`] belong to Raft, and do not come here. Cloning is cheap.
+/// Answers the requests of clients, and those that nodes make for their clients. Cloning is cheap.
 #[derive(Clone)]
 pub struct Server {
     pub(crate) inner: Arc<ServerParts>,
 }
 
-/// What the clones of a [`Server`] share.
 pub(crate) struct ServerParts {
     pub(crate) replica: Replica,
-    /// Passes requests on to the leader, which may be this node.
     pub(super) leader: Arc<LeaderClient<Replica>>,
-    /// Answers queries and reads of files.
     pub(crate) reader: Reader,
-    /// The identity of this node.
     pub(crate) own: Identity,
-    /// Returns the response to `GetStatus`.
     pub(crate) status: Box<dyn Fn() -> NodeStatus + Send + Sync>,
-    /// The durations of the answered requests, by type.
     pub(super) requests: Arc<Timings>,
     pub(super) traffic: Arc<Traffic>,
-    /// Returns the response to `GetMetrics`.
     pub(super) metrics: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
-    /// Locked during a `CheckState`, so that only one check runs at a time. A check cannot be stopped, and occupies one
-    /// of the threads that read the log.
+    /// Locked during a `CheckState`.
     pub(super) checking: Arc<tokio::sync::Mutex<()>>,
-    /// Collects the reports of this node's mounts when a user asks which files are open.
     pub(super) open_files_poll: OpenFilesPoll,
 }
 
@@ -51,7 +37,6 @@ pub struct Traffic {
     pub read: AtomicU64,
 }
 
-/// Put a result into the response to a request of type `C`. The compiler checks that the types fit.
 pub(crate) fn respond<C: Call>(result: Result<C::Response, TryError>) -> Response {
     C::to_response(result)
 }
@@ -84,7 +69,7 @@ impl Server {
         self.inner.traffic.clone()
     }
 
-    /// Set the function that answers requests for metrics. Only the first call counts.
+    /// Only the first call counts.
     pub fn report_metrics(&self, metrics: impl Fn() -> String + Send + Sync + 'static) {
         let _ = self.inner.metrics.set(Box::new(metrics));
     }

@@ -1,20 +1,5 @@
 //! The handlers for queries and reads of files. The [`Reader`](crate::reading::Reader) computes the answers. The
-//! handlers limit its time, and put its result into the response. A client can read in three ways:
-//!
-//! * From the current state, with the [`Freshness`] that the client chooses: `RunQuery` and `ReadFile`.
-//! * Under a *lease*, the right to cache answers: `LeasedQuery` and `LeasedRead`. The response also has the answer's
-//!   *dependencies*, the inodes and names whose change would outdate the answer.
-//! * From a *view*, the state at the log index `at`, which the node keeps for a client such as a backup.
-//!
-//! A node that lags, or has lost the leader, fails a read of the current state early, so that the client tries another
-//! node (`shorten_if_lagging`, `unless_leaderless`).
-//!
-//! Many handlers get these values:
-//!
-//! * `wait_ms`: how long the client waits for the response.
-//! * `borrower`: the client's session, if the client has a *delegation*: the sole right to change some inodes, for
-//!   write-behind. A read of such an inode normally ends the delegation first, but the holder's own read must not.
-//!   Other clients have the session 0.
+//! handlers limit its time, and put its result into the response.
 
 use super::parts::{Server, respond};
 use super::waiting::within;
@@ -76,9 +61,7 @@ impl Server {
         self.respond_with_bytes::<ReadView, _>(read.await)
     }
 
-    /// As [`respond`], for a read of a file. The bytes become the body of the response, and count as traffic. `H` is
-    /// the rest of the result, with the file's version and size. In `read`, the inner error is a refusal by the state
-    /// machine, and the outer error means that this node got no result.
+    /// As [`respond`], for a read of a file. The bytes become the body of the response, and count as traffic.
     fn respond_with_bytes<C: Call<Response = Result<H, Refusal>>, H>(
         &self,
         read: Tried<(H, Bytes)>,
@@ -101,19 +84,13 @@ impl Server {
 
     pub(super) fn end_view(&self, EndView { at }: EndView) -> Response {
         self.inner.replica.views().end(at);
-        // The client ignores the index. It is there because this response has the same type as that to `KeepView`.
         respond::<EndView>(Ok(Some(at)))
     }
 
-    /// On the leader: a log index that covers all completed changes, after a majority has confirmed that this node
-    /// still leads. Another node asks for this index before it answers with [`Freshness::Confirmed`].
     pub(super) async fn confirm_index(&self, ConfirmIndex { wait_ms }: ConfirmIndex) -> Response {
         respond::<ConfirmIndex>(within(deadline(wait_ms), self.inner.replica.confirmed_index()).await)
     }
 
-    /// Begin or renew the lease that has the number `client`. The client has dropped from its cache what the entries up
-    /// to the index `dropped` touch, and the response says what it must drop next. If `dropped` is `None`, the client
-    /// gives the lease back instead.
     pub(super) async fn renew_lease(&self, RenewLease { client, dropped }: RenewLease) -> (Response, Bytes) {
         if self.inner.replica.is_witness() {
             return (respond::<RenewLease>(Err(Unavailable::Witness.into())), Bytes::new());
@@ -126,8 +103,6 @@ impl Server {
         (respond::<RenewLease>(Ok(renewal)), codec::encode("cost", &cost).unwrap_or_default().into())
     }
 
-    /// A client with a lease tells this node which session is its own. The node then sends the client no invalidations
-    /// for that session's commands with a sequence number of at least `first`: the client drops what they touch itself.
     pub(super) fn name_session(&self, NameSession { client, session, first }: NameSession) -> Response {
         self.inner.replica.leases().name_session(client, session, first);
         respond::<NameSession>(Ok(()))

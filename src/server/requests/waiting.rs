@@ -2,7 +2,7 @@
 //!
 //! A client waits at one node at a time. So a node that cannot answer soon fails the request before its deadline, and
 //! the client tries another node. That happens in two cases: the node has lost contact with the leader, or it lags
-//! behind because its disk is full. [`within`] only enforces the deadline itself.
+//! behind because its disk is full.
 
 use super::parts::Server;
 use crate::reading::ReadOptions;
@@ -16,26 +16,22 @@ use tokio::time::{sleep, timeout_at};
 
 /// A request waits at least this long for a leader. Otherwise clients would ask all nodes in turn without a pause.
 const LEADER_TIME_MIN: Duration = Duration::from_millis(500);
-/// How often a waiting request checks whether this node is still in contact with a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a client waits for a node that lags behind because its disk is full.
 const LAGGING_TIME: Duration = Duration::from_millis(200);
 
-/// Tells [`Server::with_state`] that it is unknown on which inodes and names a value depends. The node's lease does not
-/// cover such a value. So a linearizable read of it must first get a read index from the leader.
+/// For [`Server::with_state`]. The node's lease does not cover a value with unknown dependencies, so a linearizable
+/// read of it needs a read index.
 pub(crate) const UNKNOWN_DEPENDENCIES: Option<Vec<Object>> = None;
 
-/// Tells [`Server::with_state`] that no write-behind can affect a value, so that no delegation has to end first.
+/// For [`Server::with_state`], if no write-behind can affect a value.
 pub(crate) fn no_blockers(_: &State) -> Vec<Blocked> {
     Vec::new()
 }
 
 impl Server {
-    /// Compute a value from this node's state, as fresh as requested.
-    ///
-    /// A mount with write-behind may have changed the inodes that are delegated to it, without any node knowing yet. So
-    /// `blockers` returns the delegations that must end first. `evaluate` returns the value and its *dependencies*, the
-    /// objects (inodes and names) whose change would outdate the value.
+    /// As [`Reader::with_state`](crate::reading::Reader::with_state), but fails early if this node lags or has lost the
+    /// leader.
     pub(crate) async fn with_state<T: Send>(
         &self,
         freshness: Freshness,
@@ -43,19 +39,15 @@ impl Server {
         blockers: impl Fn(&State) -> Vec<Blocked> + Send + Sync,
         evaluate: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>) + Send + Sync,
     ) -> Result<T, TryError> {
-        // The delegation of the session `borrower` does not block the read. 0 stands for no session.
         let options = ReadOptions { freshness, borrower: SessionId(0), deadline: self.shorten_if_lagging(deadline) };
         let value = self.inner.reader.with_state(options, blockers, evaluate).map_ok(|local| local.value).boxed();
         self.unless_leaderless(freshness, value).await
     }
 
-    /// The deadline for an answer from this node's state. While this node lags behind because its disk is full, the
-    /// deadline is short, so that the client soon asks another node.
     pub(super) fn shorten_if_lagging(&self, deadline: Instant) -> Instant {
         if self.inner.replica.lags_behind() { deadline.min(Instant::now() + LAGGING_TIME) } else { deadline }
     }
 
-    /// Wait for an answer. If the freshness needs a leader, fail as soon as this node has lost contact with the leader.
     pub(super) async fn unless_leaderless<T>(
         &self,
         freshness: Freshness,
@@ -72,8 +64,7 @@ impl Server {
         }
     }
 
-    /// Resolves when this node has had no contact with a leader for some time. Its clients should then try another
-    /// node, which may still reach the leader.
+    /// Resolves when this node has had no contact with a leader for some time.
     pub(super) async fn until_leaderless(&self) {
         sleep(LEADER_TIME_MIN).await;
         while self.inner.replica.hears_leader(LEADERLESS_TIME) {
@@ -82,7 +73,7 @@ impl Server {
     }
 }
 
-/// Wait for `result` until the deadline. What was begun may still take effect after that, so the error is `Unknown`.
+/// What was begun may still take effect after the deadline, so the error is `Unknown`.
 pub(super) async fn within<T>(
     deadline: Instant,
     result: impl Future<Output = Result<T, TryError>>,

@@ -13,9 +13,6 @@ use std::time::Instant;
 use tokio::time::timeout_at;
 
 impl Server {
-    /// A request for a lock that is not free waits in the state, and the client must learn when that wait has ended.
-    /// So respond with the session's first `count_max` waiting requests, and with the hash of that list, once the hash
-    /// differs from `seen` or the time is up. `seen` is the hash in the client's previous response.
     pub(super) async fn await_locks(&self, AwaitLocks { session, seen, count_max, wait_ms }: AwaitLocks) -> Response {
         let replica = &self.inner.replica;
         let until = deadline(wait_ms);
@@ -29,8 +26,7 @@ impl Server {
                 return respond::<AwaitLocks>(Ok((waits, hash)));
             }
 
-            // The session's list can change only if some lock or waiting request in the cluster changes. So do not
-            // build the list after each entry, but only when the hash of all locks has changed.
+            // The session's list can change only if the hash of all locks does, so it is not built after each entry.
             let any_lock_changed = async {
                 while applied.changed().await.is_ok() {
                     if replica.state().locks_hash() != hash_of_all_locks {
@@ -45,12 +41,7 @@ impl Server {
         }
     }
 
-    /// Return the events at or below `path`, such as the creation of a file, that follow the entry `after`. If there
-    /// are none, wait for some, but only for half of the request's time, so that the empty response still reaches the
-    /// client in time. A client that begins to watch has no `after`, and only gets the index at which to begin.
-    ///
-    /// A mount names its own session as `except`, to leave out its own changes: its kernel has already reported these
-    /// to programs. A [`Gap`] says that `after` is older than the events that this node keeps, or does not exist yet.
+    /// A client that begins to watch has no `after`, and only gets the index at which to begin.
     pub(super) async fn await_events(&self, request: AwaitEvents) -> Result<Result<Events, Gap>, TryError> {
         let AwaitEvents { path, after, except, wait_ms } = request;
         let wait_until = deadline(wait_ms / 2);
@@ -58,19 +49,14 @@ impl Server {
         // Begin with a linearizable read of the applied index, for two reasons:
         //
         // * The read fails on a node that is cut off, so the watcher moves to another node.
-        // * A node that serves reads keeps its read lease. The leader tells a node with a lease of each commit at once,
-        //   so the events arrive sooner.
-        //
-        // A read returns a value and its *dependencies*: the objects whose change would outdate the value.
+        // * A node that serves reads keeps its lease, and so learns of each commit at once.
         let applied_index = |state: &Arc<State>| {
             let has_reached_after = after.is_some_and(|after| after <= state.applied());
             let dependencies = if has_reached_after {
-                // This index is new enough, because the watcher waits for the later entries anyway. Without
-                // dependencies, a node with a lease answers at once.
+                // This index is new enough, because the watcher waits for the later entries anyway.
                 no_dependencies()
             } else {
-                // The index must cover all completed changes, or a valid `after` could seem to lie in the future. With
-                // unknown dependencies, the node asks the leader for such an index, and waits to apply it.
+                // The index must cover all completed changes, or a valid `after` could seem to lie in the future.
                 UNKNOWN_DEPENDENCIES
             };
             (state.applied(), dependencies)

@@ -1,12 +1,7 @@
-//! The changes of a [*scoped client*](super), whose certificate restricts it to one directory, to reading, or both.
+//! The changes of a scoped client.
 //!
-//! Such a client sees its directory as the whole tree. If the directory is `/app`, with the inode 9, then a command
-//! that creates a file in the root must create the file in inode 9. So a command is checked, and translated: it must
-//! belong to a session of the client's certificate, and stay within the directory. The translated command goes to the
-//! ordinary server, and the attributes in its reply are translated back.
-//!
-//! A deleted file that is still open, an *orphan*, has no path to check. So the node *remembers* which files the client
-//! has used, and allows only those files [as orphans](super::orphans).
+//! A command must belong to a session of the client's certificate, and stay within its directory. It is translated for
+//! the whole tree, and the attributes in its reply are translated back.
 
 use super::client::{NO_SESSION, ScopedClient};
 use super::orphans::no_orphans;
@@ -20,7 +15,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 impl ScopedClient<'_> {
-    /// Check a command against the scope, and have it executed.
     pub(super) async fn submit(
         &self,
         request: fs::Request,
@@ -32,7 +26,6 @@ impl ScopedClient<'_> {
         if self.scope.read_only && !only_reads(&request) {
             return Ok(Err(Refusal::ReadOnly));
         }
-        // A request without a session, such as `OpenSession`, has no owner to check.
         if request.session != NO_SESSION {
             let is_own_session = self.owns_once_applied(request.session, until).await?;
             if !is_own_session {
@@ -41,7 +34,6 @@ impl ScopedClient<'_> {
         }
 
         let command = match request.command {
-            // The new label names the certificate, and so records who owns the session.
             Command::OpenSession { label } => Command::OpenSession { label: self.label(&label) },
             command => match self.restrict_command(&command, until).await? {
                 Ok(command) => command,
@@ -54,11 +46,8 @@ impl ScopedClient<'_> {
         })
     }
 
-    /// Pass on the queued entries of a mount with write-behind. Such a mount queues changes to the inodes that are
-    /// reserved for it by a *delegation*, and asks for the delegation with a *grant* entry.
-    ///
-    /// The state machine checks these entries, so the node only adds the client's directory to each grant. The state
-    /// machine then delegates only what lies within that directory, and lets the queued changes use nothing else.
+    /// The node only adds the client's directory to each grant. The state machine then delegates only what lies within
+    /// that directory, and lets the queued changes use nothing else.
     pub(super) async fn flush(&self, mut flush: Flush, body: Bytes) -> Tried<Box<fs::DelegationStatus>> {
         let server = &self.scoped.server;
         let until = deadline(flush.wait_ms);
@@ -84,8 +73,7 @@ impl ScopedClient<'_> {
         server.flush(flush, body, FlushSender::Borrower).await
     }
 
-    /// The inode of the client's directory. If that directory does not exist, the result is 0: no inode has this
-    /// number, so nothing lies within it.
+    /// The inode of the client's directory. If that does not exist, the result is 0, within which nothing lies.
     async fn root_inode(&self, until: Instant) -> Result<Ino, TryError> {
         let find_root = |state: &Arc<State>| {
             let root = state.subtree(&self.scope.path, &no_orphans).map_or(Ino(0), |subtree| subtree.root());
@@ -96,14 +84,12 @@ impl ScopedClient<'_> {
 
     /// Check that a command stays within the client's directory, and translate it for the whole tree.
     async fn restrict_command(&self, command: &Command, until: Instant) -> Tried<Command> {
-        // The check runs like a query: `with_state` first ends the delegations that `blockers` names, and then calls
-        // `check_and_translate` with a fresh state. `admit` may take long, and so runs in `compute`.
         let may_use_orphan = |ino, version| self.has_used(ino, version);
         let check_and_translate =
             |state: &Arc<State>| compute(|| state.admit(command, &self.scope.path, &may_use_orphan).into_parts());
 
-        // If the client's directory is missing, its creation may still be in the queue of a mount with write-behind.
-        // The renewal of a session works even without the directory, and so need not wait for that mount.
+        // The renewal of a session works even without the directory, and so need not wait for a borrower that may have
+        // created it.
         let needs_root = !matches!(command, Command::KeepAlive { .. });
         let blockers = |state: &State| {
             let lacks_root = needs_root && state.subtree(&self.scope.path, &may_use_orphan).is_err();
@@ -112,14 +98,13 @@ impl ScopedClient<'_> {
         self.scoped.server.with_state(Freshness::Linearizable, until, blockers, check_and_translate).await
     }
 
-    /// Remember the file of a reply, and return its attributes as the client may see them: the client's directory has
-    /// the number of the root, and only the links within that directory count. If this node's state lacks the
-    /// directory, neither can be computed. The command has succeeded already, so the attributes are returned unchanged.
+    /// Remember the file of a reply, and return its attributes as the client may see them. If this node's state lacks
+    /// the directory, they are returned unchanged, because the command has succeeded already.
     async fn show_to_client(&self, attributes: Attributes, until: Instant) -> Attributes {
         self.remember(&attributes);
         let replica = &self.scoped.server.inner.replica;
-        // To count the links of a file with several names, this node must know these names. The reply comes from the
-        // leader, so wait until this node has applied the file's last change too.
+        // Only the links within the directory count, so this node must know all names of the file. The reply comes from
+        // the leader, which may be ahead of this node.
         if attributes.kind != FileKind::Directory && attributes.nlink > 1 {
             replica.wait_applied(attributes.change, until).await;
         }

@@ -1,4 +1,4 @@
-//! Answers for clients with a scoped certificate, which restricts them to a directory, to reading, or both.
+//! Answers for *scoped* clients, whose certificate restricts them to a directory, to reading, or both.
 //!
 //! [`Subtree`](keelfs_fs::Subtree) shows such a client its directory as the whole tree. For example, the certificate is
 //! scoped to `/app`, and the client looks up `config` in its root: it gets `/app/config`. A command is first checked to
@@ -14,9 +14,6 @@
 //!   for each read.
 //! * Each check follows the names of a file up to the directory, however many and however deep they are. So a check
 //!   runs in `compute`, which moves the node's other tasks to another thread meanwhile.
-//!
-//! `client` defines the types. `reads`, `commands` and `views` check these kinds of requests. `sessions` and `orphans`
-//! know which sessions and deleted files a certificate may use. `redaction` shortens the responses about the cluster.
 
 mod client;
 mod commands;
@@ -41,16 +38,13 @@ use std::sync::Arc;
 
 impl ScopedServer {
     /// Answer one message, within the time that it allows. `key` identifies the client's certificate, and `limit` is
-    /// the scope of that certificate. The future is boxed and the function is never inlined, so that other crates do
-    /// not compile the future again.
+    /// its scope.
     #[inline(never)]
     pub fn handle(&self, key: u64, limit: Arc<Limit>, message: Message) -> BoxFuture<'static, Message> {
         let scoped = self.clone();
         async move {
             let answered = match Server::decode(&message) {
                 Ok(request) => {
-                    // A client with write-behind wraps its reads in a request that names its session, the `borrower`, so
-                    // that they do not wait for the client's own delegation. Take that wrapper off.
                     let (request, borrower) = request.without_borrower();
                     let client = ScopedClient { scoped: &scoped, scope: &limit, certificate: key, borrower };
                     client.answer(request, message.body).await
@@ -67,20 +61,16 @@ impl ScopedServer {
 }
 
 impl ScopedClient<'_> {
-    /// Answer one request. Returns the response and its body. `Err` is the reason for refusing the whole message.
+    /// `Err` is the reason for refusing the whole message.
     async fn answer(&self, request: Request, body: Bytes) -> Result<(Response, Bytes), &'static str> {
         let server = &self.scoped.server;
-        // A command may come with the newest cluster time that the client knows. The leader uses that time to refuse a
-        // command that arrives too late.
         let (request, client_time) = request.without_time();
         let response = match request {
             // Commands, queries and reads are checked against the scope.
             Request::Submit(Submit { request, wait_ms }) => {
                 let tried = self.submit(request, body, client_time, deadline(wait_ms)).await;
-                // The node never tries again after an unknown outcome. So no earlier try can have executed the command,
-                // and the result is not `uncertain`.
+                // The node never tries again after an unknown outcome.
                 let executed = tried.map(|outcome| Executed { outcome, uncertain: false });
-                // The body tells the client the cluster time, for its next commands.
                 return Ok((respond::<Submit>(executed), server.time_as_body()));
             }
             Request::RunQuery(RunQuery { query, freshness, wait_ms }) => {
@@ -111,16 +101,15 @@ impl ScopedClient<'_> {
             }
             Request::ReportOpenFiles(report) if !self.owns(report.session) => respond::<ReportOpenFiles>(Ok(())),
             Request::AwaitLocks(wait) if !self.owns(wait.session) => {
-                // Ask for no session instead. The list is then empty, as for a session that has ended.
+                // The list is then empty, as for a session that has ended.
                 return Ok(self.pass_on(AwaitLocks { session: NO_SESSION, ..wait }.into(), body).await);
             }
 
             // These requests are harmless, unless an arm above has matched. `GetOrphans` does reveal the inode numbers
-            // of *orphans* (deleted files that may still be open) outside the directory. That is necessary, because an
-            // orphan is freed only when all sessions have reported that they do not use it.
+            // of orphans outside the directory. That is necessary, because an orphan is freed only when all sessions
+            // have reported it as unused.
             Request::GetOrphans(_)
             | Request::AwaitLocks(_)
-            // An idle mount asks whether it may renew its session less often.
             | Request::MayRest(_)
             | Request::ReportOpenFiles(_)
             | Request::AwaitChange(_)
@@ -129,7 +118,7 @@ impl ScopedClient<'_> {
             | Request::GetFormat(_)
             | Request::GetClock(_) => return Ok(self.pass_on(request, body).await),
 
-            // A *view* is the state at one log index, which a node keeps for a backup. A client can use only its own.
+            // A client can use only its own views.
             Request::KeepView(keep) => self.keep_view(keep).await,
             Request::EndView(EndView { at }) => respond::<EndView>(Ok(self.end_view(at))),
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(Ok(self.query_view(at, &query))),
@@ -139,7 +128,6 @@ impl ScopedClient<'_> {
                 Err(refusal) => respond::<ReadView>(Ok(Err(refusal))),
             },
 
-            // These requests need a certificate that may read the whole tree.
             Request::GetHash(_)
             | Request::GetMembers(_)
             | Request::CheckState(_)
@@ -154,14 +142,12 @@ impl ScopedClient<'_> {
             Request::ChangeMembers(_) => respond::<ChangeMembers>(Ok(Err::<MemberChanged, _>(
                 "the certificate of this client does not allow it".into(),
             ))),
-            // Scoped clients get no leases. The whole message of a request about leases is refused, as by a node of an
-            // earlier release that has no leases. The client then caches nothing.
+            // The whole message is refused, as by a node of an earlier release that has no leases. The client then
+            // caches nothing.
             Request::RenewLease(_) | Request::NameSession(_) | Request::LeasedQuery(_) | Request::LeasedRead(_) => {
                 return Err("clients with a scoped certificate keep no answers");
             }
-            // The requests from `GetHash` to `GetActivity` get here only if the client does not see the whole tree.
-            // `TimelySubmit` and `BorrowerRead` only complete the `match`: `without_time` and `without_borrower` have
-            // already replaced these wrappers by the requests inside them.
+            // `TimelySubmit` and `BorrowerRead` were unwrapped already, and only complete the `match`.
             Request::GetHash(_)
             | Request::GetMetrics(_)
             | Request::GetMembers(_)

@@ -1,12 +1,4 @@
-//! Queries, reads and watches of a [*scoped client*](super), whose certificate restricts it to one directory.
-//!
-//! The client sees that directory as the whole tree: with the scope `/app`, a lookup of `config` in the root finds
-//! `/app/config`. `State::subtree` gives the state in that form. A deleted file that is still open, an *orphan*, has no
-//! path, and belongs to the subtree only if the node [remembers](super::orphans) that the client has used the file.
-//!
-//! A mount with write-behind holds a *delegation* of some inodes, and may have changed them without telling any node. A
-//! query that needs such an inode waits until the delegation, its *blocker*, has ended. The client's own delegation,
-//! that of the session `self.borrower`, does not block the client.
+//! Queries, reads and watches of a scoped client.
 
 use super::client::{NO_SESSION, ScopedClient};
 use crate::requests::respond;
@@ -21,19 +13,13 @@ impl ScopedClient<'_> {
     /// Answer a query as if the client's directory were the whole tree.
     pub(super) async fn query(&self, query: &Query, freshness: Freshness, until: Instant) -> Tried<Answer> {
         let may_use_orphan = |ino, version| self.has_used(ino, version);
-        // `evaluate` returns the answer, and the inodes and names on which the answer depends (`None`: unknown). The
-        // checks of a subtree may take long, so `compute` moves the node's other tasks to another thread meanwhile.
         let evaluate = |state: &Arc<State>| match state.subtree(&self.scope.path, &may_use_orphan) {
             Ok(subtree) => compute(|| subtree.answer(query).into_parts()),
             Err(refusal) => (Err(refusal), None),
         };
-        // The delegations that must end before the query can be answered.
         let blockers = |state: &State| {
-            // If there are no delegations, skip the costly check.
-            //
-            // `TestLock` is the exception, because it has a second kind of blocker. A mount that has been silent for
-            // too long keeps its locks until somebody needs them. A test that conflicts with such a lock waits for the
-            // end of that mount's session.
+            // Without delegations, skip the costly check. `TestLock` is the exception, because a courtesy can block it
+            // too.
             if !state.has_delegations() && !matches!(query, Query::TestLock { .. }) {
                 return Vec::new();
             }
@@ -44,8 +30,7 @@ impl ScopedClient<'_> {
         };
 
         let answer = self.scoped.server.with_state(freshness, until, blockers, evaluate).await?;
-        // Remember the file, in case it is deleted while the client has it open. A file in a snapshot needs no record,
-        // because a snapshot shows no orphans.
+        // The file may become an orphan. A file in a snapshot needs no record, because a snapshot shows no orphans.
         if let Ok(Answer::Attributes(attributes)) = &answer
             && attributes.ino.snapshot().is_none()
         {
@@ -54,22 +39,20 @@ impl ScopedClient<'_> {
         Ok(answer)
     }
 
-    /// The delegations that must end if the client's directory does not exist. A mount with write-behind may have
-    /// created the directory, and still have that change in its queue.
+    /// The blockers if the client's directory does not exist: its creation may be in a borrower's queue.
     pub(super) fn blockers_of_root(&self, state: &State) -> Vec<fs::Blocked> {
         state.blockers(&Query::Resolve { path: self.scope.path.clone().into() }, self.borrower)
     }
 
-    /// Read from a file. The file must lie within the directory before and after the read: somebody may move it out,
-    /// and write secrets to it meanwhile.
+    /// The file must lie within the directory before and after the read: somebody may move it out, and write secrets to
+    /// it meanwhile.
     pub(super) async fn read(&self, read: ReadFile) -> (Response, Bytes) {
         let refused = |result| (respond::<ReadFile>(result), Bytes::new());
         // This query succeeds only for a file within the directory.
         let attributes = Query::Attributes { ino: read.range.ino };
         match self.query(&attributes, read.freshness, deadline(read.wait_ms)).await {
-            // The client tries to read its own directory, which it knows as `Ino::ROOT`. (`live` strips the snapshot,
-            // if any, from an inode number.) The read would be passed on with that number untranslated, and so would
-            // name the root of the whole tree. So refuse it here, as any read of a directory is refused.
+            // The client knows its own directory as `Ino::ROOT`. The read would be passed on with that number
+            // untranslated, and so would name the root of the whole tree.
             Ok(Ok(Answer::Attributes(found))) if found.ino.live() == Ino::ROOT => {
                 return refused(Ok(Err(Refusal::IsDirectory)));
             }
@@ -78,7 +61,6 @@ impl ScopedClient<'_> {
             Err(error) => return refused(Err(error)),
         }
 
-        // The file lies within the directory, so the ordinary server may read it.
         let request = Request::from(read).with_borrower(self.borrower);
         let (response, body) = self.pass_on(request, Bytes::new()).await;
 
@@ -91,13 +73,12 @@ impl ScopedClient<'_> {
 
     /// Translate a request for events from the client's directory to the whole tree.
     pub(super) fn restrict_watch(&self, watch: AwaitEvents) -> AwaitEvents {
-        // Join the two paths: watching `/logs` within the scope `/app` means watching `/app/logs`.
         let is_slash = |byte: &u8| *byte == b'/';
         let names = self.scope.path.split(is_slash).chain(watch.path.split(is_slash));
         let path = names.filter(|name| !name.is_empty()).flat_map(|name| [b"/", name].concat()).collect();
 
-        // The events that the session `except` has caused are left out. A client may name only its own session there.
-        // Otherwise it could tell from the missing events which session has made which change.
+        // A client may name only its own session. Otherwise it could tell from the missing events which session has
+        // made which change.
         let except = if self.owns(watch.except) { watch.except } else { NO_SESSION };
         AwaitEvents { path, except, ..watch }
     }

@@ -1,8 +1,7 @@
-//! Which sessions a [*scoped client*](super), whose certificate restricts it to a directory or to reading, may use.
+//! Which sessions a scoped client may use.
 //!
-//! A request names its session only by a number. Without a check, a scoped client could name the session of another
-//! client, and close it. So a session belongs to the certificate that has opened it. Each session has a *label*, a
-//! description for users, to which the node appends the id of the certificate: `web` becomes
+//! Without a check, a scoped client could name the session of another client, and close it. So a session belongs to the
+//! certificate that has opened it. The node appends the id of the certificate to the session's label: `web` becomes
 //! `web, key 00000000000004d2`. Labels are part of the replicated state, so all nodes know the owner.
 
 use super::client::ScopedClient;
@@ -12,12 +11,10 @@ use keelfs_protocol::*;
 use std::time::Instant;
 
 impl ScopedClient<'_> {
-    /// The text with which the labels of this certificate's sessions end.
     fn label_suffix(&self) -> String {
         format!(", key {:016x}", self.certificate)
     }
 
-    /// The label for a new session: the client's label, shortened if necessary, and the suffix.
     pub(super) fn label(&self, label: &str) -> String {
         let suffix = self.label_suffix();
         // The suffix always has 22 bytes, far less than the limit.
@@ -31,10 +28,10 @@ impl ScopedClient<'_> {
         state.session_label(session).is_some_and(|label| label.ends_with(&self.label_suffix()))
     }
 
-    /// As [`Self::owns`], but first waits until this node has applied the entry that opened the session. A follower may
-    /// lag behind the leader's reply to `OpenSession`, and would then refuse the client's own new session.
+    /// A follower may lag behind the leader's reply to `OpenSession`, and [`Self::owns`] would then refuse the client's
+    /// own new session.
     pub(super) async fn owns_once_applied(&self, session: SessionId, until: Instant) -> Result<bool, TryError> {
-        // The number of a session is the index of that entry.
+        // The number of a session is the index of the entry that opened it.
         let is_applied = self.scoped.server.inner.replica.wait_applied(LogIndex(session.0), until).await;
         if is_applied { Ok(self.owns(session)) } else { Err(Unavailable::Lagging.into()) }
     }
