@@ -1,9 +1,4 @@
 //! What all requests and responses share: their message kinds, and the encoding of deadlines.
-//!
-//! Each message has a *kind*, one byte by which the receiver tells requests, responses and the messages of Raft apart.
-//!
-//! The clocks of machines differ, so a request cannot carry its deadline as a time. The sender converts the deadline to
-//! the milliseconds that are left ([`wait_ms`]), and the node converts these back ([`deadline`]).
 
 use keelfs_base::codec::{self, CodecError};
 use keelfs_net::Message;
@@ -18,7 +13,7 @@ pub(crate) const KIND_RESPONSE: u8 = KIND_FIRST + 1;
 /// The longest time that a node works on one request, even if the sender allows more.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Decode the header of a message that must be of this kind. `what` names the message in errors.
+/// `what` names the message in errors.
 pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, message: &Message, kind: u8) -> Result<T, CodecError> {
     if message.kind == kind {
         codec::decode(what, &message.header)
@@ -27,7 +22,6 @@ pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, message: &Message,
     }
 }
 
-/// The time that is left until the deadline, as a request carries it.
 pub fn wait_ms(deadline: Instant) -> u32 {
     deadline.saturating_duration_since(Instant::now()).min(WAIT_MAX).as_millis() as u32
 }

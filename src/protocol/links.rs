@@ -1,8 +1,7 @@
-//! Connections to nodes, kept open while they are used.
+//! Connections to nodes, kept open while they are used. Each function here makes one try.
 //!
-//! The messages on one connection wait behind each other. For example, the renewal of a lease would come too late
-//! behind megabytes of a file. So a process has a separate connection, a [`Link`], to a node for each
-//! [`ConnectionKind`]. Each function here makes one *try*: it sends a request once, and never repeats it.
+//! The messages on one connection wait behind each other: the renewal of a lease would come too late behind megabytes
+//! of a file. So a process has a separate [`Link`] to a node for each [`ConnectionKind`].
 
 use crate::errors::{TryError, Unavailable};
 use crate::request::{Call, LeasedRead, ReadFile, ReadView, Request};
@@ -18,24 +17,22 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Larger bodies use a connection of their own, so that they do not delay small requests.
+/// Larger bodies use a connection of their own.
 const SMALL_BYTES: usize = 32 << 10;
 /// The slowest upload that gets enough time, in bytes per second: an eighth of a link of 2 Mbit/s.
 const UPLOAD_RATE_MIN: usize = 32 << 10;
-/// The most connections that are kept open. That is enough for all seven kinds to each of 16 nodes.
+/// Enough for all seven kinds to each of 16 nodes.
 const LINKS_MAX: usize = 112;
 
-/// Which of the connections to a node a request uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConnectionKind {
-    /// For the requests by which a node asks the leader for the log index that it must apply before it serves a read.
+    /// For the read indexes that a node gets from the leader.
     Confirm,
     /// For the renewals of a client's lease, and for probes of whether a node answers.
     Renewal,
     /// For requests that wait for events or locks.
     Events,
-    /// For the queued changes of write-behind. They must not wait behind other requests, because those requests may
-    /// themselves be waiting until the queued changes have arrived.
+    /// For the queue of write-behind. It must not wait behind other requests, which may be waiting for the queue.
     Queue,
     /// For other requests with little data.
     Small,
@@ -46,7 +43,6 @@ pub enum ConnectionKind {
 }
 
 impl ConnectionKind {
-    /// The connection for an ordinary request with this body.
     pub fn of(body: &Bytes) -> ConnectionKind {
         if body.len() > SMALL_BYTES { ConnectionKind::Bulk } else { ConnectionKind::Small }
     }
@@ -73,28 +69,22 @@ pub fn upload_time(bytes: usize) -> Duration {
     Duration::from_secs((bytes / UPLOAD_RATE_MIN) as u64)
 }
 
-/// Where a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Destination {
     pub address: SocketAddr,
     /// The node that must answer there. `None`: any node of the cluster.
     pub node: Option<NodeId>,
-    /// Which connection to that node is used.
     pub lane: ConnectionKind,
 }
 
 /// The open connections of a client or a node, and what their responses have said about the cluster.
 pub struct Links {
-    /// The identity that this process presents to nodes.
     pub own: Identity,
     open: Mutex<BTreeMap<Destination, Link>>,
-    /// Limits how often a failed handshake is logged.
     handshake_warnings: Repeated,
-    /// The cluster time in the last response that had one. A client sends it with its commands, so that the leader can
-    /// tell how old they are.
+    /// The cluster time in the last response that had one.
     pub heard: Mutex<Option<ClusterTime>>,
-    /// Cancelled when this process learns that its cluster is obsolete: `keelfs recover` has made a new cluster from
-    /// it, and a node of the new cluster has said so.
+    /// Cancelled when a node says that `keelfs recover` has replaced this cluster by a new one.
     pub superseded: CancellationToken,
 }
 
@@ -115,16 +105,15 @@ impl Links {
         self.open.lock().extend(others.into_iter().map(|(to, link)| (to, link.narrowed_to(self.own.cluster))));
     }
 
-    /// The connection to this destination. It is created if it does not exist yet.
     pub fn link(&self, to: Destination) -> Link {
         let mut open = self.open.lock();
         if open.len() >= LINKS_MAX {
-            // So many connections accumulate only if the members have changed many times. Those that are still needed
-            // are opened again. Calls in flight are not affected, because each has a clone of its link.
+            // This happens only after many changes of the members. Calls in flight are not affected, because each has a
+            // clone of its link.
             open.clear();
         }
-        // A connection with the purpose `Control` is closed sooner than others if the peer does not acknowledge its
-        // data. That suits the requests for a read index: they are small, and reads would hang on a dead connection.
+        // A `Control` connection is closed sooner if the peer does not acknowledge its data. That suits the requests
+        // for a read index: they are small, and reads would hang on a dead connection.
         let purpose = if to.lane == ConnectionKind::Confirm { Purpose::Control } else { Purpose::Client };
         let connect = || Link::new(self.own.clone(), to.address, to.node, purpose);
         open.entry(to).or_insert_with(connect).clone()
@@ -132,8 +121,7 @@ impl Links {
 
     /// Send one encoded request, and wait for the response with its body.
     ///
-    /// The future is boxed and the function is never inlined, so that other crates do not compile the future again. The
-    /// same goes for `send`.
+    /// This and `send` are boxed and never inlined, so that other crates do not compile the futures again.
     #[inline(never)]
     pub fn call(
         &self,
@@ -144,7 +132,6 @@ impl Links {
         Box::pin(self.exchange(to, request, deadline))
     }
 
-    /// The work of [`Links::call`]. It also sets `superseded` and `heard` from what the node has said.
     async fn exchange(
         &self,
         to: Destination,
@@ -162,8 +149,7 @@ impl Links {
             }
         };
 
-        // A node of a later release may send a response that this release cannot decode. That node has received the
-        // request, and may have executed it, so the outcome is unknown.
+        // The node may run a later release, and may have executed the request.
         let decoded = Response::from_message(&response).unwrap_or_else(|e| {
             tracing::warn!("cannot decode the response of {}: {e}", to.address);
             Response::Unknown
@@ -174,7 +160,7 @@ impl Links {
         Ok((decoded, response.body))
     }
 
-    /// Send one request with [`Links::send`], and return its result, in the type that belongs to the request.
+    /// As [`Links::send`], with a typed result.
     pub async fn ask<C: Call>(
         &self,
         to: Destination,
@@ -186,10 +172,7 @@ impl Links {
         Ok((C::from_response(response)?, body))
     }
 
-    /// As [`Links::call`], but encodes the request, and turns an error of the connection into a [`TryError`].
-    ///
-    /// Some requests override `to.lane`: waits for events or locks always use [`ConnectionKind::Events`], and a flush
-    /// of write-behind always uses [`ConnectionKind::Queue`].
+    /// As [`Links::call`], but encodes the request, and fails with a [`TryError`]. Some requests override `to.lane`.
     #[inline(never)]
     pub fn send(
         &self,
@@ -204,12 +187,11 @@ impl Links {
                 Request::Flush(_) => Destination { lane: ConnectionKind::Queue, ..to },
                 _ => to,
             };
-            // `TryError` has no variant for a request that cannot be encoded. `Unreadable` at least carries the reason.
+            // `TryError` has no variant for this. `Unreadable` at least carries the reason.
             let message = request.message(body).map_err(|e| TryError::Unreadable { why: e.to_string() })?;
             match self.exchange(to, message, deadline).await {
                 Ok(response) => Ok(response),
-                // A node refuses a message that it cannot decode. If this kind of request was added in a recent release
-                // (`is_new`), the refusal is taken to mean that the node runs an earlier one.
+                // A node of an earlier release refuses a message that it cannot decode.
                 Err(NetError::Refused { .. }) if request.is_new() => Err(TryError::Unsupported),
                 Err(error) => {
                     self.warn_of_failed_handshake(&error);
@@ -219,8 +201,8 @@ impl Links {
         })
     }
 
-    /// If this process is a client, log a failed handshake or a wrong date of a certificate. Retries do not mend these
-    /// errors. And the programs on a mount get only an error number, so the user would not learn the cause otherwise.
+    /// Retries do not mend a failed handshake or a wrong date of a certificate. And the programs on a mount get only an
+    /// error number, so the user would not learn the cause otherwise.
     fn warn_of_failed_handshake(&self, error: &NetError) {
         let is_node = self.own.node.is_some();
         if is_node {
@@ -234,7 +216,7 @@ impl Links {
     }
 }
 
-/// The error of a try that got no response. Its outcome is unknown, unless the request has certainly not arrived.
+/// The error of a try that got no response.
 pub fn lost(error: &NetError) -> TryError {
     if error.may_have_arrived() { TryError::Unknown } else { Unavailable::Unreachable.into() }
 }

@@ -1,26 +1,21 @@
 //! The members of a cluster, and changes of the membership.
-//!
-//! A new node is first added as a learner, which only copies the log. When it has caught up, it gets its
-//! [`TargetRole`], usually that of a voter. A [`Member`] is stored in the log too, so its encoding must never change.
 
 use keelfs_net::{NodeAddress, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-/// A member of the cluster.
+/// A member is stored in the log too, so its encoding must never change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// `HOST:PORT`, where the other members connect to this member.
     pub address: String,
     /// A name for people; may be empty.
     pub name: String,
-    /// If the member is a learner: the role that it gets once it has caught up.
     pub becomes: TargetRole,
 }
 
 impl Member {
-    /// A member without a name that is to become a voter.
     pub fn at(address: impl ToString) -> Member {
         Member { address: address.to_string(), name: String::new(), becomes: TargetRole::Voter }
     }
@@ -40,17 +35,15 @@ pub enum TargetRole {
 /// Which contents of files a node stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeKind {
-    /// The node stores all contents.
     Data,
-    /// The node stores a content only until enough data nodes have it.
     Witness,
 }
 
-/// A change of the membership that an operator may request. Earlier releases must still decode each variant, so a
-/// variant never gets further fields. That is why there are three variants that add a node, and two that remove one.
+/// Earlier releases must still decode each variant, so a variant never gets further fields. That is why three variants
+/// add a node, and two remove one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
-    /// Add a node, as a learner. Its node id is returned.
+    /// Add a node, as a learner.
     Add {
         address: SocketAddr,
         name: String,
@@ -63,13 +56,12 @@ pub enum MemberChange {
     Remove {
         node: NodeId,
     },
-    /// As `Add`, but the address (`place`) may have a host name.
+    /// As `Add`, but `place` may have a host name.
     AddNamed {
         place: NodeAddress,
         name: String,
         becomes: TargetRole,
     },
-    /// Change the address of a node to `place`.
     Move {
         node: NodeId,
         place: NodeAddress,
@@ -93,7 +85,6 @@ pub enum MemberChange {
     },
 }
 
-/// The result of a [`MemberChange`], with the id of the node that it concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChanged {
     Added(NodeId),
@@ -108,12 +99,11 @@ pub enum MemberChanged {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
     pub leader: Option<NodeId>,
-    /// A change of the voters is in progress (Raft's joint consensus), so the old and the new voters both count.
+    /// The cluster is in Raft's joint consensus.
     pub changing: bool,
     pub nodes: BTreeMap<NodeId, RosterEntry>,
 }
 
-/// What a node knows of one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RosterEntry {
     pub member: Member,
@@ -129,25 +119,21 @@ pub struct RosterEntry {
     pub answers: Option<bool>,
 }
 
-/// How many failures the cluster can survive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailureTolerance {
     pub voters: usize,
     /// How many of the responding voters may fail without a loss of the majority.
     pub may_fail: usize,
-    /// Voters that do not respond.
     pub silent: Vec<NodeId>,
 }
 
 impl Roster {
-    /// How many more voters may fail. `None` if this roster is not the leader's, because only the leader knows which
-    /// nodes respond.
+    /// `None` if this roster is not the leader's, because only the leader knows which nodes respond.
     pub fn failure_tolerance(&self) -> Option<FailureTolerance> {
         let mut voters: usize = 0;
         let mut silent = Vec::new();
         for (node, entry) in self.nodes.iter().filter(|(_, entry)| entry.voter) {
             voters += 1;
-            // In a roster that is not the leader's, this returns at the first voter.
             let has_responded = entry.answers?;
             if !has_responded {
                 silent.push(*node);

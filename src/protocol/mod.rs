@@ -1,9 +1,7 @@
 //! Requests and responses between clients and nodes. A node also uses them to pass a request on to the leader.
 //!
 //! A message has a header and a body. The header is the encoded request or response, and the body has the data, such as
-//! the bytes of a file. Each request has a type of its own, and [`Call`] ties it to the type of its response. For
-//! example, a client sends [`ReadFile`] with a range of a file. The node responds with [`Response::Contents`], which
-//! has the version and the size of the file, and puts the bytes into the body.
+//! the bytes of a file. Each request has a type of its own, and [`Call`] ties it to the type of its response.
 //!
 //! Invariants:
 //!
@@ -11,7 +9,7 @@
 //!   fixed, and new requests and responses are added at the end.
 //! * A deadline travels as the milliseconds that are left (`wait_ms`), because the clocks of machines differ.
 //!
-//! The modules form layers. A module uses only its own layer and those with lower numbers.
+//! A module uses only its own layer and those with lower numbers.
 //!
 //! | layer | modules | contents |
 //! |---|---|---|

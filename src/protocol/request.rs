@@ -1,15 +1,11 @@
 //! The requests to a node, each with the type of its response.
 //!
-//! The macro `requests!` has one line for each request. For example, `GetClock {} -> Clock(u64)` defines the struct
-//! [`GetClock`], the variant `Request::GetClock`, and an implementation of [`Call`] that takes the `u64` out of
-//! `Response::Clock`. In all requests, `wait_ms` is the time that the node may take.
+//! In the macro `requests!`, the line `GetClock {} -> Clock(u64)` defines the struct [`GetClock`], the variant
+//! `Request::GetClock`, and an implementation of [`Call`] that takes the `u64` out of `Response::Clock`. In all
+//! requests, `wait_ms` is the time that the node may take.
 //!
-//! Bulk data, such as the bytes of a file, travels beside the encoded request or response, as the *body* of the
-//! message. The response `Body(())` has no value of its own. It answers requests that return only a body, or nothing.
-//!
-//! The fields of a released request cannot change. So a later addition is a new request that wraps the old one:
-//! [`TimelySubmit`] and [`TimelyPropose`] add a cluster time, and [`BorrowerRead`] adds a session. A node unwraps them
-//! first, with [`Request::without_time`] and [`Request::without_borrower`].
+//! The fields of a released request cannot change. So a later addition is a new request that wraps the old one, and
+//! gets its response: [`TimelySubmit`] and [`TimelyPropose`] add a cluster time, and [`BorrowerRead`] adds a session.
 
 use crate::envelope::{KIND_REQUEST, decode};
 use crate::errors::TryError;
@@ -34,7 +30,7 @@ use uuid::Uuid;
 
 /// The most bytes that one response to [`ReadFile`] contains.
 pub const READ_BYTES_MAX: u32 = FRAME_BODY_BYTES_MAX as u32 / 2;
-/// The most bytes of a response to [`GetActivity`]: 1 KiB for the description of each client, and the busiest paths.
+/// The response to [`GetActivity`] has 1 KiB for the description of each client, and the busiest paths.
 const ACTIVITY_BYTES_MAX: usize = ACTIVE_CLIENTS_MAX * 1024 + ACTIVE_PATHS_MAX * PATH_BYTES_MAX;
 /// The most files that a mount reports as open.
 pub const OPEN_FILES_MAX: usize = 4096;
@@ -42,9 +38,8 @@ pub const OPEN_FILES_MAX: usize = 4096;
 pub const REPORTING_MOUNTS_MAX: usize = 64;
 /// The most inodes in `place.within` of a [`GetUsersOfDeleted`].
 const FILTER_INODES_MAX: usize = 8;
-/// The most bytes that an encoded inode number takes.
 const ENCODED_INO_BYTES_MAX: usize = 9;
-/// The most bytes of one mount's [`OpenFiles`]: its inode numbers, and 1 KiB for its label.
+/// One mount's [`OpenFiles`] has its inode numbers, and 1 KiB for its label.
 const OPEN_FILES_BYTES_MAX: usize = OPEN_FILES_MAX * ENCODED_INO_BYTES_MAX + 1024;
 /// The most bytes that a response needs in addition to the requested data.
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 256;
@@ -58,23 +53,16 @@ pub trait Call: Into<Request> + Send {
     /// Whether the request carries a client's command.
     const IS_COMMAND: bool = false;
 
-    /// Whether the client must send the command's body again after this response.
-    ///
-    /// The leader refuses a command that was sent too long ago, but keeps its body for a while. So the client repeats
-    /// the command without the body. This function tests the response to that repetition: it may mean that the leader
-    /// no longer has the body ([`BODY_DROPPED`](crate::BODY_DROPPED)).
+    /// Whether this response to a command without its body may be [`BODY_DROPPED`](crate::BODY_DROPPED).
     fn may_lack_body(_: &Self::Response) -> bool {
         false
     }
 
-    /// For the client: take the result out of a response.
     fn from_response(response: Response) -> Result<Self::Response, TryError>;
-    /// For the node: put a result into a response.
     fn to_response(result: Result<Self::Response, TryError>) -> Response;
 }
 
-/// Defines the requests in the order of the wire format. Each has a name, fields, and after the arrow, the variant of
-/// [`Response`] that answers it, with the type in that variant. Without an arrow, no [`Call`] is generated.
+/// Defines the requests in the order of the wire format. Without an arrow, no [`Call`] is generated.
 macro_rules! requests {
     ($($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty),* } $(-> $variant:ident($response:ty))?;)*) => {
         $(
@@ -106,19 +94,17 @@ macro_rules! requests {
             })?
         )*
 
-        /// A request to a node.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Request {
             $($name($name),)*
         }
 
-        /// The variants of [`Request`] without their fields, so that they can be converted to their positions.
+        /// The variants of [`Request`] without their fields, so that they convert to their positions.
         #[derive(Clone, Copy)]
         enum RequestType {
             $($name,)*
         }
 
-        /// The names of all types of requests.
         pub const REQUEST_TYPES: &[&str] = &[$(stringify!($name),)*];
 
         impl Request {
@@ -133,28 +119,23 @@ macro_rules! requests {
 }
 
 requests! {
-    /// From a node to the leader: propose this command. Its data is the message's body.
+    /// From a node to the leader: propose this command.
     Propose { request: fs::Request, wait_ms: u32 } -> Outcome(Outcome);
     /// From a client: have this command proposed by whichever node leads. Its [`Call`] is in `submit.rs`.
     Submit { request: fs::Request, wait_ms: u32 };
     /// From a node to the leader: get a log index at or above that of every completed change.
     ReadIndex { wait_ms: u32 } -> Index(LogIndex);
-    /// Run a query on the node's state.
     RunQuery { query: Query, freshness: Freshness, wait_ms: u32 } -> Answer(Result<Answer, Refusal>);
     /// Read a range of a file. The bytes are the body of the response.
     ReadFile { range: FileRange, freshness: Freshness, wait_ms: u32 } -> Contents(Result<Head, Refusal>);
-    /// From node to node: get a part of an entry's body that the sender's disk has lost. The bytes are the body of the
-    /// response.
+    /// From node to node: get a part of an entry's body that the sender's disk has lost.
     FetchBody { part: BodyPart } -> Body(());
-    /// Get the total and the free space of the cluster.
     GetCapacity { wait_ms: u32 } -> Capacity(Capacity);
     /// From a node to the leader: get the number of bytes that still fit on the disks of a majority.
     GetWritable {} -> Writable(u64);
-    /// From a mount: get the *orphans*, inodes without a name, that this session has not yet reported as unused. The
-    /// list begins after the inode `after`.
+    /// From a mount: get the orphans above `after` that this session has not yet reported as unused.
     ///
-    /// Mounts send this regularly, so the node also uses the response to ask for their open files: while the node runs
-    /// a [`ListOpenFiles`], the response has a body, and the mount then sends a [`ReportOpenFiles`].
+    /// During a [`ListOpenFiles`], the response has a body, which asks the mount for a [`ReportOpenFiles`].
     GetOrphans { session: SessionId, after: Ino } -> Orphans(Vec<Ino>);
     /// Nobody sends this. It keeps the positions of the later requests.
     AwaitChange { seen: LogIndex, wait_ms: u32 } -> Index(LogIndex);
@@ -162,7 +143,6 @@ requests! {
     /// Get the state's hash right after this entry. `None`: the entry was not applied in time, or its hash is no longer
     /// known.
     GetHash { index: LogIndex, wait_ms: u32 } -> Hash(Option<u128>);
-    /// Get the addresses of the members.
     GetMembers {} -> Members(BTreeMap<NodeId, SocketAddr>);
     /// Get the membership. The body of the response has the ids of the witnesses (u64, little endian).
     GetRoster {} -> Roster(Box<Roster>);
@@ -170,8 +150,7 @@ requests! {
     ChangeMembers { change: MemberChange, wait_ms: u32 } -> MembersChanged(Result<MemberChanged, String>);
     /// Test every invariant of the node's state. Returns the first one that does not hold.
     CheckState {} -> Checked(Option<String>);
-    /// Request a pass of the scrub, which reads and verifies all that the node stores. Returns the number of the pass,
-    /// or `None` if too many passes are waiting. The node's status shows the progress and the result.
+    /// Request a pass of the scrub. Returns the number of the pass, or `None` if too many passes are waiting.
     StartScrub { repair: bool } -> Scrubbing(Option<u64>);
     /// Test whether the node can connect to an address, such as that of a future member. The sender listens there, and
     /// proves that by answering with `token`. `Err` says why the test has failed.
@@ -191,43 +170,35 @@ requests! {
     GetClock {} -> Clock(u64);
     /// Get the node's metrics, in the text format of Prometheus.
     GetMetrics {} -> Metrics(String);
-    /// From a backup: keep the node's current state as a *view*, from which the backup can read while the tree changes.
-    /// Returns the index of the view. `None`: the node has too many views.
+    /// Keep the node's current state as a view, and return its index. `None`: the node has too many views.
     KeepView { wait_ms: u32 } -> View(Option<LogIndex>);
-    /// From a backup: the view at this index is no longer needed. The client ignores the index in the response.
+    /// The client ignores the index in the response.
     EndView { at: LogIndex } -> View(Option<LogIndex>);
     /// As `RunQuery`, on a view. Refused as `SessionEnded` if the node no longer keeps the view.
     QueryView { at: LogIndex, query: Query } -> Answer(Result<Answer, Refusal>);
     /// As `ReadFile`, from a view.
     ReadView { at: LogIndex, range: FileRange, wait_ms: u32 } -> Contents(Result<Head, Refusal>);
-    /// From a client with the lease `client`: tell the node which session is the client's own. The client invalidates
-    /// its cache for its own commands by itself. So from the sequence number `first` on, the node sends it no
-    /// invalidations for the commands of this session.
+    /// From a client with the lease `client`: name its own session. From the sequence number `first` on, the node sends
+    /// no invalidations for the commands of this session, because the client invalidates its cache for them itself.
     NameSession { client: u64, session: SessionId, first: Sequence } -> Body(());
-    /// Get the events, which describe changes, at or below `path`. They begin after the entry `after`, or with `None`,
-    /// after the newest entry. A mount names its own session as `except` to leave its own changes out, because its
-    /// kernel has already reported these to programs. If there are no events, the node waits for some, but only for
-    /// half of `wait_ms`, so that the empty response still reaches the client in time.
+    /// Get the events at or below `path` after the entry `after`, or with `None`, after the newest entry. A mount names
+    /// its own session as `except`, because its kernel has already reported its own changes to programs. The node waits
+    /// for events only for half of `wait_ms`, so that an empty response still reaches the client in time.
     AwaitEvents { path: Bytes, after: Option<LogIndex>, except: SessionId, wait_ms: u32 } -> Events(Result<Events, Gap>);
     /// Get the newest format of the state that the node can read.
     GetFormat {} -> Format(u32);
-    /// A `Submit` with `heard`, the newest cluster time that the client knows. If that time is too old, the caller may
-    /// have given up: the command is *late*, and is not proposed. Like each wrapper, this gets the response of the
-    /// request in it.
+    /// A `Submit` with `heard`, the newest cluster time that the client knows, by which the leader recognizes a late
+    /// command.
     TimelySubmit { submit: Submit, heard: ClusterTime };
     /// A `Propose` with the time of a `TimelySubmit`.
     TimelyPropose { propose: Propose, heard: ClusterTime };
-    /// From a client with write-behind, and from its node to the leader: propose these entries of the client's queue in
-    /// order. The body of the message is the concatenation of their bodies.
+    /// From a client with write-behind, and from its node to the leader: propose these queued entries in order. The
+    /// body of the message is the concatenation of their bodies. `first_outstanding` is as in [`fs::Request`].
     ///
-    /// The response describes the client's *delegation*, which reserves inodes for that client. With empty `entries`,
-    /// the client only asks for that description, and the node responds from its own state, without the leader.
-    ///
-    /// `first_outstanding` is as in [`fs::Request`]: the lowest sequence number for which the client awaits a reply.
+    /// With empty `entries`, the client only asks about its delegation, and the node responds from its own state.
     Flush { session: SessionId, first_outstanding: Sequence, entries: Vec<Queued>, wait_ms: u32 }
         -> Receipt(Result<Box<DelegationStatus>, Refusal>);
-    /// A query or a read from the session `borrower`, which has a delegation. A read of a delegated inode normally makes
-    /// the node end that delegation first, but a holder's own read must not.
+    /// A query or a read that must not recall the delegation of the session `borrower`, which has sent it.
     BorrowerRead { borrower: SessionId, read: Read };
     /// Get the mounts, and the changes of the last seconds, as far as this node has applied them.
     GetActivity {} -> Activity(fs::Activity);
@@ -239,8 +210,7 @@ requests! {
     /// From a mount: its open files, for a running `ListOpenFiles`.
     ReportOpenFiles { session: SessionId, files: Vec<Ino> } -> Body(());
     /// From an idle mount: ask whether its session [holds nothing](fs::State::may_idle), and so may be renewed seldom.
-    /// `heard` is the newest cluster time that the mount knows. A node whose state is older than that says no, because
-    /// the state may lack the mount's last commands.
+    /// A node whose state is older than `heard` says no, because the state may lack the mount's last commands.
     MayRest { session: SessionId, heard: fs::ClusterTime } -> Rest(bool);
     /// Get up to `count_max` [waiting lock requests](fs::State::lock_waits) of a session, and the hash of that list.
     /// `seen` is the hash from the previous response. The node responds when the hash differs, or the time is up.
@@ -249,7 +219,6 @@ requests! {
     GetUnitsDown {} -> Labels(Vec<String>);
 }
 
-/// The requests that a [`BorrowerRead`] can wrap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Read {
     Query(RunQuery),
@@ -267,8 +236,7 @@ impl Request {
         decode("request", message, KIND_REQUEST)
     }
 
-    /// Unwrap a [`TimelySubmit`] or a [`TimelyPropose`] into the inner request and the time. Other requests have no
-    /// time.
+    /// Unwrap a [`TimelySubmit`] or a [`TimelyPropose`].
     pub fn without_time(self) -> (Request, Option<ClusterTime>) {
         match self {
             Request::TimelySubmit(TimelySubmit { submit, heard }) => (submit.into(), Some(heard)),
@@ -277,8 +245,7 @@ impl Request {
         }
     }
 
-    /// Wrap a query or a read in a [`BorrowerRead`]. Other requests stay as they are. No session has the id 0, so that
-    /// `borrower` means "no holder", and nothing is wrapped.
+    /// Wrap a query or a read in a [`BorrowerRead`]. The session 0 means "no borrower".
     pub fn with_borrower(self, borrower: SessionId) -> Request {
         if borrower == SessionId(0) {
             return self;
@@ -293,8 +260,7 @@ impl Request {
         BorrowerRead { borrower, read }.into()
     }
 
-    /// Unwrap a [`BorrowerRead`] into the inner request and the holder. Any other request is returned as it is, with the
-    /// session 0 for "no holder".
+    /// Unwrap a [`BorrowerRead`]. Any other request has the session 0.
     pub fn without_borrower(self) -> (Request, SessionId) {
         let Request::BorrowerRead(BorrowerRead { borrower, read }) = self else { return (self, SessionId(0)) };
         match read {
@@ -317,7 +283,7 @@ impl Request {
                 *freshness == Freshness::Confirmed || query.is_newer_than_some_builds()
             }
             Request::ReadFile(ReadFile { freshness, .. }) => *freshness == Freshness::Confirmed,
-            // New types of requests are added at the end, and all supported releases know those before `RenewLease`.
+            // All supported releases know the requests before `RenewLease`.
             _ => self.position() >= RequestType::RenewLease as usize,
         }
     }
@@ -332,7 +298,7 @@ impl Request {
             Request::ReadFile(ReadFile { range, .. })
             | Request::LeasedRead(LeasedRead { range, .. })
             | Request::ReadView(ReadView { range, .. }) => range.length.min(READ_BYTES_MAX) as usize,
-            // `GetUsersOfDeleted` returns at most `ACTIVE_CLIENTS_MAX` labels, so the same bound covers its response.
+            // `GetUsersOfDeleted` returns at most `ACTIVE_CLIENTS_MAX` labels.
             Request::GetActivity(_) | Request::GetUsersOfDeleted(_) => ACTIVITY_BYTES_MAX,
             Request::AwaitLocks(wait) => usize::from(wait.count_max) * size_of::<fs::LockWait>(),
             Request::ListOpenFiles(_) => REPORTING_MOUNTS_MAX * OPEN_FILES_BYTES_MAX,
@@ -348,11 +314,10 @@ impl Request {
         data_bytes + RESPONSE_HEAD_BYTES
     }
 
-    /// Check that a node may answer this request with this body. `Err` has the reason for refusing the request.
     pub fn check(&self, body: &Bytes) -> Result<(), &'static str> {
         match self {
-            // The answer to `Query::Content` lists each extent in a range, so its size has no bound. Only a node itself
-            // runs that query, for the limited range of one read.
+            // The answer lists each extent in a range, so its size has no bound. Only a node itself runs this query,
+            // for the limited range of one read.
             Request::RunQuery(RunQuery { query: Query::Content { .. }, .. })
             | Request::LeasedQuery(LeasedQuery { query: Query::Content { .. }, .. })
             | Request::QueryView(QueryView { query: Query::Content { .. }, .. }) => {

@@ -1,8 +1,5 @@
 //! The responses of a node, and how errors travel in them.
 //!
-//! A message has a *header*, which is the encoded [`Response`], and a *body* for further bytes, such as those of a
-//! file.
-//!
 //! A client of an earlier release cannot decode a variant that was added later, and would send its command again and
 //! again. So a node sends such a response in a *compatible form*: the header has the most similar older response, and
 //! the body has what is new. For example, the refusal `QuotaExceeded` travels as `NoSpace` with the body "quota
@@ -24,19 +21,14 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::net::SocketAddr;
 
-/// The response of a node. The list of requests in `request.rs` says which variant answers which request, and what its
-/// value means. `NotLeader`, `Unknown` and `Failed` are the encodings of a [`TryError`], the error of one attempt.
+/// `request.rs` says which variant answers which request. `NotLeader`, `Unknown` and `Failed` encode a [`TryError`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// The result of a command that a node has forwarded to the leader.
     Outcome(Outcome),
-    /// The result of a command that a client has sent to a node.
     Submitted(Submitted),
-    /// The node does not lead. `leader` is the leader with its address, if the node knows them.
     NotLeader {
         leader: Option<(NodeId, SocketAddr)>,
     },
-    /// The request may have been executed, or may still be.
     Unknown,
     Index(LogIndex),
     Answer(Result<Answer, Refusal>),
@@ -53,7 +45,6 @@ pub enum Response {
     MembersChanged(Result<MemberChanged, String>),
     Checked(Option<String>),
     Scrubbing(Option<u64>),
-    /// Any error other than `NotLeader` and `Unknown`.
     Failed(Failure),
     Reached(Result<(), String>),
     Renewal(Renewal),
@@ -64,35 +55,33 @@ pub enum Response {
     View(Option<LogIndex>),
     Events(Result<Events, Gap>),
     Format(u32),
-    /// For a client with write-behind: the status of its delegation.
     Receipt(Result<Box<DelegationStatus>, Refusal>),
     Activity(fs::Activity),
     Labels(Vec<String>),
     OpenFiles(Vec<OpenFiles>),
-    /// Whether an idle mount may renew its session seldom.
     Rest(bool),
-    /// The waiting lock requests of a session, and their hash.
     LockWaits((Vec<fs::LockWait>, u128)),
 }
 
 /// The response to [`Submit`](crate::Submit), by which a client sends a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Submitted {
-    /// The command has a result. `uncertain`: an earlier attempt may have been executed too.
-    Outcome { outcome: Outcome, uncertain: bool },
-    /// This attempt has certainly not proposed the command.
+    /// `uncertain`: an earlier try may have been executed too.
+    Outcome {
+        outcome: Outcome,
+        uncertain: bool,
+    },
+    /// This try has certainly not proposed the command.
     NotProposed,
     /// The command may have been executed, or may still be.
     Unknown,
-    /// The node has stopped or is stopping, for this reason.
     Stopped(String),
     /// The command was not executed, because it needs an inode that is delegated to another client.
     Borrowed,
 }
 
 impl Response {
-    /// The message for this response. `body` has the further bytes: file data, or in the response to a command, the
-    /// node's cluster [time](Self::time). A compatible form needs the body for itself, so `body` is then not sent.
+    /// A compatible form needs the body for itself, so `body` is then not sent.
     pub fn message(&self, body: Bytes) -> Message {
         match self.compatible_form() {
             Some((older, body_of_form)) => older.encode(body_of_form),
@@ -100,11 +89,8 @@ impl Response {
         }
     }
 
-    /// The message with exactly this response as its header. If that is impossible, the message reports why:
-    ///
-    /// * If the response cannot be encoded, the client's request is refused.
-    /// * If it is too large for a header, the client gets `Failure::Damaged`, because clients do not retry after that
-    ///   failure. A retry would be useless: the response would be too large at every node.
+    /// A response that is too large for a header becomes `Failure::Damaged`, after which clients do not retry: the
+    /// response would be too large at every node.
     fn encode(&self, body: Bytes) -> Message {
         match codec::encode("response", self) {
             Ok(header) if header.len() > FRAME_HEADER_BYTES_MAX => {
@@ -117,15 +103,13 @@ impl Response {
         }
     }
 
-    /// Decode a response. A compatible form becomes the exact response again.
     pub fn from_message(message: &Message) -> Result<Response, CodecError> {
         let received: Response = decode("response", message, KIND_RESPONSE)?;
         Ok(received.restored_from(&message.body))
     }
 
-    /// The cluster time in the body of a response to a command. The client sends that time with its next command, to
-    /// show that the command is recent ([`TimelySubmit`](crate::TimelySubmit)). `None` for other responses, and while
-    /// some node runs a release that does not know `TimelySubmit`.
+    /// The cluster time in the body of a response to a command. `None` for other responses, and while some node runs a
+    /// release that does not know [`TimelySubmit`](crate::TimelySubmit).
     pub fn time(&self, body: &[u8]) -> Option<ClusterTime> {
         if !matches!(self, Response::Submitted(_) | Response::Outcome(_) | Response::NotLeader { .. }) {
             return None;
@@ -156,9 +140,8 @@ impl From<TryError> for Response {
     fn from(error: TryError) -> Response {
         match error {
             TryError::NotLeader { leader } => Response::NotLeader { leader },
-            // The leader refuses a command as late if the cluster time that the command carries is too old. `Response`
-            // has no variant for that, but clients of all releases retry after `NotLeader`. The node puts its own
-            // cluster time into the body of the message (see `time`), and the retry carries that newer time.
+            // `Response` has no variant for this, but clients of all releases retry after `NotLeader`. The retry
+            // carries the newer cluster time from the body of this response.
             TryError::Late => Response::NotLeader { leader: None },
             TryError::NoMajority => Response::Failed(Failure::NoMajority),
             TryError::Unavailable(cause) => {
@@ -166,8 +149,8 @@ impl From<TryError> for Response {
                 Response::Failed(Failure::NoMajority)
             }
             TryError::Borrowed => Response::Failed(Failure::Borrowed),
-            // `Unsupported` has no variant, because no node reports it: the sender of a request infers it when an
-            // earlier release cannot decode the request. `Unknown` is a safe substitute, because it promises nothing.
+            // No node reports `Unsupported`: the sender of a request infers it. `Unknown` is a safe substitute, because
+            // it promises nothing.
             TryError::Unknown | TryError::Unsupported => Response::Unknown,
             TryError::Denied => Response::Failed(Failure::Refused(Refusal::NotPermitted)),
             TryError::Unreadable { why } => Response::Failed(Failure::Damaged(why)),
@@ -176,7 +159,6 @@ impl From<TryError> for Response {
     }
 }
 
-/// The compatible forms of responses, which the first comment of this file explains.
 impl Response {
     // The bodies that mark a compatible form.
     const BORROWED: &[u8] = b"inode borrowed";
@@ -192,8 +174,7 @@ impl Response {
                 (Response::Submitted(Submitted::Outcome { outcome, uncertain }), Self::QUOTA_EXCEEDED)
             }
             Response::Receipt(Ok(ref status)) => {
-                // The field `answered`, the leader's clock at this response, was added later. The encoding of the
-                // status skips that field, so the header needs no change, and the body carries the field.
+                // The field `answered` was added later, and the encoding of the status skips it.
                 let time = codec::encode("time", &status.answered).unwrap_or_default();
                 return Some((Cow::Borrowed(self), time.into()));
             }
@@ -202,7 +183,7 @@ impl Response {
         Some((Cow::Owned(older), Bytes::from_static(body)))
     }
 
-    /// The inverse of [`Response::compatible_form`]: the exact response, from the received response and its body.
+    /// The inverse of [`Response::compatible_form`].
     pub(crate) fn restored_from(mut self, body: &Bytes) -> Response {
         match (&mut self, &body[..]) {
             (Response::Failed(failure @ Failure::NoMajority), Self::BORROWED) => *failure = Failure::Borrowed,

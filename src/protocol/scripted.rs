@@ -1,7 +1,4 @@
 //! For tests: fake nodes that follow a script, over real connections.
-//!
-//! For example, the script `[Act::Die]` makes a node that breaks its connection at the first request, so that a test
-//! can check how a client fails over.
 
 use crate::request::Request;
 use crate::response::Response;
@@ -15,11 +12,9 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// What a scripted node does with a request.
 #[derive(Clone)]
 pub enum Act {
     Respond(Response),
-    /// Never respond.
     Hang,
     /// Break the connection without a response, as when the process is killed.
     Die,
@@ -29,7 +24,6 @@ pub enum Act {
 #[derive(Clone)]
 pub struct Scripted {
     pub script: Arc<Mutex<VecDeque<Act>>>,
-    /// The requests that have arrived, with their bodies.
     pub received: Arc<Mutex<Vec<(Request, Bytes)>>>,
     stop: CancellationToken,
 }
@@ -54,7 +48,7 @@ impl Handler for Scripted {
 }
 
 impl Scripted {
-    /// Start a node on a free local port. Returns its address, the node, and a guard that stops the node when dropped.
+    /// Start a node on a free local port. It stops when the guard is dropped.
     pub async fn start(node: NodeId, acts: impl IntoIterator<Item = Act>) -> (SocketAddr, Scripted, DropGuard) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -65,7 +59,6 @@ impl Scripted {
         (address, scripted, stop.drop_guard())
     }
 
-    /// Wait until at least `count` requests have arrived.
     pub async fn has_received(&self, count: usize) {
         while self.received.lock().len() < count {
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -73,13 +66,13 @@ impl Scripted {
     }
 }
 
-/// The identity of a scripted node. All scripted nodes belong to one cluster, whose id is an arbitrary constant.
+/// All scripted nodes belong to one cluster.
 pub fn identity(node: NodeId) -> Identity {
     Identity { cluster: uuid::Uuid::from_u128(3), node: Some(node), start: Default::default(), keys: None }
 }
 
-/// An address that refuses every connection, and the socket that reserves the address. The socket is bound but does not
-/// listen. Keep it as long as the address is used, so that no other test gets the port.
+/// An address that refuses every connection. Keep the socket as long as the address is used, so that no other test gets
+/// the port.
 pub fn nobody() -> (SocketAddr, TcpSocket) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind((std::net::Ipv4Addr::LOCALHOST, 0).into()).unwrap();

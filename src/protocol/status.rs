@@ -5,13 +5,11 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use uuid::Uuid;
 
-/// The status of a node's process, and of its replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub cluster: Uuid,
     pub node: NodeId,
     pub address: SocketAddr,
-    /// The process id on the node's machine.
     pub pid: u32,
     /// The release of keelfs that the node runs.
     pub version: String,
@@ -28,16 +26,13 @@ pub struct NodeStatus {
     pub replica: ReplicaStatus,
 }
 
-/// The status of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaStatus {
     /// `leader`, `follower`, `candidate`, `learner` or `shutdown`.
     pub role: String,
     pub term: u64,
     pub leader: Option<NodeId>,
-    /// The index of the last entry in the log.
     pub last_log: u64,
-    /// The index of the last applied entry.
     pub applied: u64,
     /// The hash of the state at `applied`, in hexadecimal.
     pub state_hash: String,
@@ -48,42 +43,36 @@ pub struct ReplicaStatus {
     pub log_bytes: u64,
     pub compared: Comparison,
     pub scrub: ScrubStatus,
-    /// The bytes that can still be written to this node's disk. The reserve that the node sets aside for a full disk
-    /// does not count as free.
+    /// The log's reserve does not count as free.
     pub free_bytes: u64,
     /// The disk is full: this node accepts no command that makes the tree grow.
     pub storage_full: bool,
 }
 
-/// The result of the last comparison of the replicas. The nodes regularly compare the hashes of their states at one log
-/// index, to detect a replica that has diverged.
+/// The last comparison of the replicas' hashes at one log index, which detects a replica that has diverged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Comparison {
-    /// The index at which the states were compared.
     pub index: u64,
     /// The voters with the same state as this node, including this node if it is a voter.
     pub agree: Vec<NodeId>,
-    /// The nodes with another state than this node.
     pub differ: Vec<NodeId>,
 }
 
-/// The progress and the findings of the *scrub*, which reads and verifies all that a node stores. One run through the
-/// data is a *pass*. The findings are those of the current pass, or else of the last one.
+/// The findings are those of the current pass, or else of the last one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrubStatus {
     pub running: bool,
     /// The passes that were completed since this process started.
     pub passes: u64,
-    /// A client can *demand* a pass, and gets a number for its demand. These numbers are consecutive. This is the
-    /// number of the last demand whose pass has ended.
+    /// The passes that clients demand have consecutive numbers. This is the last one that has ended.
     pub demand_done: u64,
-    /// How many records of the log, and how many bytes, the pass has read.
+    /// How much of the log the pass has read.
     pub records: u64,
     pub bytes: u64,
-    /// How many parts of the stored data were damaged or missing, and how many of them were repaired (`mended`).
+    /// How many parts of the stored data were damaged or missing, and how many of them were repaired.
     pub damaged: u64,
     pub mended: u64,
-    /// Details of the first few damaged or missing parts.
+    /// Only the first few.
     pub findings: Vec<Finding>,
 }
 
@@ -94,6 +83,5 @@ pub struct Finding {
     pub what: String,
     /// The paths of files that refer to the part.
     pub files: Vec<String>,
-    /// Whether the part was repaired.
     pub mended: bool,
 }

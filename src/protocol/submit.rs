@@ -1,8 +1,7 @@
-//! How a client submits a command, and how the result is translated to and from a [`Response`].
+//! How the result of a [`Submit`] is translated to and from a [`Response`].
 //!
-//! A client sends a [`Submit`] to any node, which has the leader propose the command. One such attempt is a *try*. The
-//! client must know whether a failed try may have executed the command, so the response [`Submitted`] distinguishes
-//! "not proposed" from "unknown".
+//! The client must know whether a failed try may have executed the command, so [`Submitted`] distinguishes "not
+//! proposed" from "unknown".
 
 use crate::errors::TryError;
 use crate::request::{Call, Request, Submit, TimelySubmit};
@@ -13,8 +12,7 @@ use keelfs_fs::{ClusterTime, Command, Outcome, Refusal};
 
 /// The leader's refusal of a command whose body is missing.
 ///
-/// The leader refuses a try as *late* if it was sent too long ago, and the client then tries again. But on a slow link,
-/// a large body can take so long to send that every try would be late. To avoid that:
+/// On a slow link, a large body can take so long to send that every try would be late. To avoid that:
 ///
 /// 1. The leader keeps the body of a late try for a while.
 /// 2. The client repeats the command without the body.
@@ -22,25 +20,22 @@ use keelfs_fs::{ClusterTime, Command, Outcome, Refusal};
 /// 4. The client sends the command with its body again, so no program sees the refusal.
 pub const BODY_DROPPED: Refusal = Refusal::Invalid;
 
-/// The result of a submitted command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Executed {
     pub outcome: Outcome,
-    /// An earlier try of the same command may have been executed. That matters if the last try was refused before it
-    /// reached the log, as for a full disk: such a refusal then does not prove that nothing was changed.
+    /// An earlier try may have been executed. A refusal before the log, as for a full disk, then does not prove that
+    /// nothing was changed.
     pub uncertain: bool,
 }
 
-/// Translates a command's result to and from a response. Clients send the pair `(Submit, Option<ClusterTime>)`, whose
-/// implementation below reuses this translation.
 impl Call for Submit {
     type Response = Executed;
 
     fn from_response(response: Response) -> Result<Executed, TryError> {
         match response {
             Response::Submitted(Submitted::Outcome { outcome, uncertain }) => Ok(Executed { outcome, uncertain }),
-            // The response does not say why the command was not proposed. `NotLeader` is used whatever the cause was:
-            // after that error the client tries the same node again, whereas `NoMajority` would make it leave the node.
+            // The cause is unknown. After `NotLeader` the client tries the same node again, whereas `NoMajority` would
+            // make it leave the node.
             Response::Submitted(Submitted::NotProposed) => Err(TryError::NotLeader { leader: None }),
             Response::Submitted(Submitted::Stopped(why)) => Err(TryError::Stopped { why }),
             Response::Submitted(Submitted::Borrowed) => Err(TryError::Borrowed),
@@ -56,8 +51,8 @@ impl Call for Submit {
             }
             Err(TryError::Stopped { why }) => Submitted::Stopped(why),
             Err(TryError::Borrowed) => Submitted::Borrowed,
-            // `Submitted` has no variants for `Unreadable`, `Unsupported` and `Denied`. `Unknown` is a safe substitute,
-            // because it promises nothing.
+            // `Submitted` has no variants for these errors. `Unknown` is a safe substitute, because it promises
+            // nothing.
             Err(TryError::Unknown | TryError::Unreadable { .. } | TryError::Unsupported | TryError::Denied) => {
                 Submitted::Unknown
             }
@@ -65,8 +60,6 @@ impl Call for Submit {
     }
 }
 
-/// `heard` is the newest cluster time that the client has heard from a node. If there is one, the [`Submit`] becomes a
-/// [`TimelySubmit`], which carries that time. The leader refuses the command as late if the time is too old.
 impl From<(Submit, Option<ClusterTime>)> for Request {
     fn from((submit, heard): (Submit, Option<ClusterTime>)) -> Request {
         match heard {
@@ -82,7 +75,7 @@ impl Call for (Submit, Option<ClusterTime>) {
     const IS_COMMAND: bool = true;
 
     fn may_lack_body(executed: &Executed) -> bool {
-        // `BODY_DROPPED` is the general refusal `Invalid`, so it may also mean that the command itself is invalid.
+        // This refusal may also mean that the command itself is invalid.
         executed.outcome == Err(BODY_DROPPED)
     }
 
@@ -95,8 +88,7 @@ impl Call for (Submit, Option<ClusterTime>) {
     }
 }
 
-/// Refuse a body that is too large, or whose length differs from the length that the command states. The state machine
-/// does not see bodies, so it cannot check these two things. It checks everything else.
+/// The state machine does not see bodies, so it cannot check their length. It checks everything else.
 pub fn check_body(command: &Command, body: &Bytes) -> Result<(), Refusal> {
     match body.len() {
         bytes if bytes > BODY_BYTES_MAX => Err(Refusal::FileTooLarge),

@@ -1,15 +1,9 @@
 //! The values in requests and responses about files, leases and events.
-//!
-//! A client may answer from its cache while it has a *lease*, which a node grants for a short time. With each answer,
-//! the node lists the *objects*, inodes and names, on which the answer depends. With each renewal of the lease, the
-//! node lists the objects that new log entries have *touched*, that is, may have changed. The client then drops the
-//! answers that depend on a touched object.
 
 use keelfs_fs::{Answer, Event, Ino, LogIndex, Object, Refusal};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How fresh an answer must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Freshness {
     /// The answer reflects every command that completed before the query began.
@@ -24,11 +18,9 @@ pub enum Freshness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     pub version: LogIndex,
-    /// Bytes of the whole file.
     pub size: u64,
 }
 
-/// A range of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FileRange {
     pub ino: Ino,
@@ -37,7 +29,6 @@ pub struct FileRange {
 }
 
 impl FileRange {
-    /// The offset after the last byte of the range.
     pub fn end(self) -> u64 {
         self.offset.saturating_add(self.length.into())
     }
@@ -56,7 +47,6 @@ pub struct BodyPart {
     pub length: u32,
 }
 
-/// How much the cluster can store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capacity {
     pub total_bytes: u64,
@@ -66,25 +56,22 @@ pub struct Capacity {
 /// What a client with a lease must drop from its cache.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invalidation {
-    /// The invalidation covers the log entries up to this index. The client confirms the invalidation by sending this
-    /// index as `dropped` in its next [`RenewLease`](crate::RenewLease).
+    /// The invalidation covers the log entries up to this index. The client confirms it by sending this index as
+    /// `dropped` in its next [`RenewLease`](crate::RenewLease).
     pub through: u64,
     /// The objects that log entries have touched. `None`: the client must drop everything.
     pub objects: Option<Vec<Object>>,
 }
 
-/// The renewal of a client's lease: which cached answers the client must drop, and how long it may keep the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
     pub invalidation: Invalidation,
-    /// The length of the lease in microseconds, counted from when the client sent its request. 0 means that the client
-    /// has got no lease, and may cache nothing.
+    /// Counted from when the client sent its request. 0: the client has got no lease, and may cache nothing.
     pub lease_us: u64,
 }
 
-/// Lets a client estimate how long its lease delays the changes of other clients, so that it can give back an idle
-/// lease that costs too much. This is the body of the response with a [`Renewal`]. Earlier releases neither send nor
-/// read it.
+/// Lets a client estimate how long its lease delays the changes of other clients. This is the body of the response with
+/// a [`Renewal`]. Earlier releases neither send nor read it.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseCost {
@@ -95,26 +82,23 @@ pub struct LeaseCost {
     pub node_total: Duration,
 }
 
-/// The answer to a query, with what a client needs to cache that answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasedAnswer {
     pub answer: Result<Answer, Refusal>,
-    /// The client may cache the answer until one of these objects is touched. `None`: the answer must not be cached.
+    /// `None`: the answer must not be cached.
     pub dependencies: Option<Vec<Object>>,
     /// The inodes in the answer that have no extended attributes. This saves the client the queries for them.
     pub without_xattrs: Vec<Ino>,
 }
 
-/// The version and the size of a file that was read, with what a client needs to cache the bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasedHead {
     pub head: Head,
-    /// The client may cache the bytes until one of these objects is touched. `None`: the bytes must not be cached.
+    /// `None`: the bytes must not be cached.
     pub dependencies: Option<Vec<Object>>,
 }
 
-/// The next events, which describe changes by path, for a watcher such as `keelfs watch`. The events of one log entry
-/// are never split between two responses.
+/// The events of one log entry are never split between two responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Events {
     pub events: Vec<Event>,
@@ -125,16 +109,15 @@ pub struct Events {
 /// Why a node cannot return the events after the requested log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Gap {
-    /// The requested entry is too old: the node has only the events after the entry `oldest`.
+    /// The node has only the events after the entry `oldest`.
     Gone { oldest: LogIndex },
-    /// The requested entry does not exist yet: the log ends at `newest`.
+    /// The log ends at `newest`.
     Future { newest: LogIndex },
 }
 
 /// The files that programs have open on one mount.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenFiles {
-    /// The label of the mount's session.
     pub label: String,
     pub files: Vec<Ino>,
 }
