@@ -1,12 +1,10 @@
-//! Limits the memory that the gateway uses for large file contents. The gateway serves files over TCP, in the simple
-//! text protocol cs733.
+//! Limits the memory that the gateway uses for large file contents.
 //!
 //! A request that is arriving, or a piece of a response that is being sent, can take 1 MiB, and there may be thousands
-//! of clients. So a connection first takes a permit for these bytes from the budget, and waits if the budget is used
-//! up.
+//! of clients. So a connection first waits for a *permit* for these bytes.
 //!
-//! Small contents need no permit. So clients that transfer large contents slowly never delay small requests. While the
-//! budget is used up, a client that holds a permit must keep transferring, or it is disconnected.
+//! Small contents need no permit, so slow large transfers never delay small requests. While the budget is used up, a
+//! client that holds a permit must keep transferring, or it is disconnected.
 
 use super::clients::IDLE_CROWDED;
 use keelfs_base::limits::{BODY_BYTES_MAX, CS733_LARGE_BYTES_MAX, CS733_SMALL_BYTES};
@@ -20,8 +18,7 @@ pub struct Budget {
     bytes: Arc<Semaphore>,
 }
 
-/// The share of the budget that a content has while it is in memory. Dropping the permit returns the share. `None`: the
-/// content is small, and so takes nothing from the budget.
+/// `None`: the content is small.
 pub type Permit = Option<OwnedSemaphorePermit>;
 
 impl Default for Budget {
@@ -31,8 +28,7 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Wait for a permit for a content of this many bytes. A small content gets `None` at once. No caller holds more
-    /// than [`BODY_BYTES_MAX`] of a content in memory, so no permit is larger.
+    /// No caller holds more than [`BODY_BYTES_MAX`] of a content in memory, so no permit is larger.
     pub async fn take(&self, bytes: usize) -> Permit {
         if bytes > CS733_SMALL_BYTES {
             // The semaphore is never closed.
@@ -42,11 +38,8 @@ impl Budget {
         }
     }
 
-    /// Wait until the budget is used up, which means that too little is left for the largest permit. The budget is
-    /// checked after each period of [`IDLE_CROWDED`], and not before the first period has passed.
-    ///
-    /// A connection that holds a permit races this against its large transfers, and ends if this returns first. So a
-    /// client has at least `IDLE_CROWDED` for a transfer, and more while the budget has room.
+    /// Wait until too little is left for the largest permit. A connection races this against its large transfers. So a
+    /// client has at least [`IDLE_CROWDED`] for a transfer, and more while the budget has room.
     pub async fn used_up(&self) {
         loop {
             sleep(IDLE_CROWDED).await;

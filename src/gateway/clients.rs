@@ -1,5 +1,4 @@
-//! The clients that are connected to the gateway, a node's server for the cs733 text protocol: how many there are, and
-//! which one is disconnected if there are too many.
+//! The connected clients, and which one is disconnected if there are too many.
 //!
 //! Decision: at the limit of connections, a new client replaces the client that has been idle longest, if that one has
 //! been idle for more than [`IDLE_CROWDED`]. Without this rule, a few programs that connect and send nothing could keep
@@ -15,7 +14,6 @@ use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// A client that has been idle for longer than this can be disconnected for another one.
 pub const IDLE_CROWDED: Duration = Duration::from_secs(CS733_IDLE_CROWDED_SECONDS);
 /// How long a new client waits for the idle connection that it replaces to end.
 const END_TIME: Duration = Duration::from_millis(100);
@@ -35,7 +33,6 @@ impl IdleTimer {
         *self.since.lock() = None;
     }
 
-    /// Since when the connection has been idle, if that is for longer than [`IDLE_CROWDED`].
     fn long_idle_since(&self, now: Instant) -> Option<Instant> {
         self.since.lock().filter(|since| now.duration_since(*since) > IDLE_CROWDED)
     }
@@ -44,16 +41,12 @@ impl IdleTimer {
 /// What the listener shares with the task of one connection.
 struct Slot {
     idle: IdleTimer,
-    /// Ends the connection.
     stop: CancellationToken,
 }
 
-/// The connections of one listener, of which there may be `max`.
 pub struct Clients {
     max: usize,
-    /// A task for each connection.
     tasks: JoinSet<()>,
-    /// The slot of each task.
     connected: HashMap<Id, Slot>,
 }
 
@@ -62,9 +55,7 @@ impl Clients {
         Clients { max, tasks: JoinSet::new(), connected: HashMap::new() }
     }
 
-    /// Serve one more client, by running `connection` as a task. `connection` gets a timer, which it must keep up to
-    /// date, and a token, on whose cancellation it must end. That token is cancelled when this client is replaced, or
-    /// when `stop`, which is for all connections, is cancelled.
+    /// Run `connection` as a task. It must keep its timer up to date, and end when its token is cancelled.
     pub fn add<F>(&mut self, stop: &CancellationToken, connection: impl FnOnce(IdleTimer, CancellationToken) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -74,8 +65,7 @@ impl Clients {
         self.connected.insert(task.id(), slot);
     }
 
-    /// Try to make space for one more client, and return whether there is space now. At the limit, the client that has
-    /// been idle longest is disconnected, provided that it has been idle for more than [`IDLE_CROWDED`].
+    /// Try to make space for one more client, and return whether there is space now.
     pub(crate) async fn admit_one(&mut self) -> bool {
         // Connections that have ended still count until their tasks are joined.
         while let Some(ended) = self.tasks.try_join_next_with_id() {
@@ -85,8 +75,7 @@ impl Clients {
             return true;
         }
 
-        // Stop the connection that has been idle longest, and wait for a task to end. If the task of another connection
-        // happens to end first, that makes space just as well.
+        // If another connection happens to end first, that makes space just as well.
         let Some(slot) = self.longest_idle(Instant::now()) else { return false };
         slot.stop.cancel();
         let Ok(Some(ended)) = timeout(END_TIME, self.tasks.join_next_with_id()).await else { return false };
@@ -99,7 +88,6 @@ impl Clients {
         idle.min_by_key(|(since, _)| *since).map(|(_, slot)| slot)
     }
 
-    /// Remove the slot of a task that has returned or panicked.
     fn remove(&mut self, ended: Result<(Id, ()), JoinError>) {
         let id = ended.map_or_else(|panicked| panicked.id(), |(id, ())| id);
         self.connected.remove(&id);

@@ -1,13 +1,6 @@
-//! Serves one connection of the gateway for cs733, a text protocol for files: reads the requests, and answers them in
-//! order. Every wait has a deadline.
+//! Serves one connection: reads the requests, and answers them in order. Every wait has a deadline.
 //!
 //! An idle client uses a socket and a task. Buffers are allocated when bytes arrive, and freed after the last response.
-//!
-//! Large contents are limited by a memory [budget](super::budget) that all connections share. A connection waits for a
-//! *permit* from that budget before it receives or sends such a content.
-//!
-//! A client that stalls must not keep a permit that others need. So the connection is ended if a wait for the socket in
-//! a large transfer has lasted some seconds, and the budget is used up. [`Budget::used_up`] detects that.
 
 use super::budget::{Budget, Permit};
 use super::clients::IdleTimer;
@@ -63,14 +56,11 @@ struct Connection {
     common: Common,
     socket: TcpStream,
     parser: Parser,
-    /// The permit for the content of the request that is arriving. `None`: no large content is arriving, or its permit
-    /// has not been granted yet.
+    /// The permit for the content of the request that is arriving.
     permit: Permit,
     request_clock: RequestClock,
     /// Responses that have not been sent yet.
     out: Vec<u8>,
-    /// Tells the listener how long this connection has waited for its client. After a long wait, the listener may end
-    /// this connection to make space for a new client.
     idle: IdleTimer,
 }
 
@@ -82,7 +72,7 @@ enum RequestClock {
 }
 
 impl RequestClock {
-    /// Start the clock unless it runs, and return when the request must have arrived.
+    /// Returns when the request must have arrived.
     fn start_or_continue(&mut self) -> Instant {
         let start = match *self {
             RequestClock::Stopped => Instant::now(),
@@ -93,10 +83,8 @@ impl RequestClock {
     }
 }
 
-/// What a wait for the client has brought.
 enum Received {
     Bytes,
-    /// The client has finished sending.
     EndOfStream,
 }
 
@@ -117,7 +105,6 @@ impl Connection {
                     // Boxed, so that an idle connection does not hold the memory of this future.
                     Parsed::Request(request) => Box::pin(self.execute(request)).await?,
                     Parsed::Malformed => self.respond(Response::Malformed).await?,
-                    // The end of the malformed request is unknown, so no further request can be found.
                     Parsed::OutOfSync => {
                         self.respond(Response::Malformed).await?;
                         return Box::pin(self.close()).await;
@@ -128,19 +115,16 @@ impl Connection {
                 }
             }
 
-            // All complete requests are executed. Send their responses, and wait for more bytes.
             self.send_buffered().await?;
             match stop.run_until_cancelled(self.receive()).await {
                 Some(Ok(Received::Bytes)) => {}
                 Some(Ok(Received::EndOfStream)) => return Ok(()),
                 Some(Err(error)) => return Err(error),
-                // `stop` was cancelled.
                 None => return Ok(()),
             }
         }
     }
 
-    /// Wait for bytes of the client, and pass them to the parser.
     async fn receive(&mut self) -> io::Result<Received> {
         self.ensure_permit().await;
         let deadline = self.read_deadline();
@@ -148,7 +132,6 @@ impl Connection {
             self.idle.start();
             tokio::select! {
                 ready = timeout_at(deadline, self.socket.readable()) => ready??,
-                // The client holds a permit and has sent nothing for some seconds, while others need the memory.
                 () = self.common.budget.used_up(), if self.permit.is_some() => return Err(too_slow()),
             }
             self.idle.stop();
@@ -162,7 +145,6 @@ impl Connection {
         }
     }
 
-    /// If the parser awaits a large content that has no permit yet, wait for one.
     async fn ensure_permit(&mut self) {
         if self.permit.is_some() {
             return;
@@ -174,8 +156,8 @@ impl Connection {
         }
     }
 
-    /// When the wait for the next bytes must end. Between requests, each wait gets the time [`IDLE`]. Within a request,
-    /// all waits share the time [`TRANSFER`], so that a client cannot prolong a request by sending single bytes.
+    /// Within a request, all waits share the time [`TRANSFER`], so that a client cannot prolong a request by sending
+    /// single bytes.
     fn read_deadline(&mut self) -> Instant {
         if self.parser.is_within_request() { self.request_clock.start_or_continue() } else { Instant::now() + IDLE }
     }
@@ -197,16 +179,13 @@ impl Connection {
         self.respond(response).await
     }
 
-    /// Add a response to the buffer. It is sent when the buffer is full, or no further request is waiting.
     async fn respond(&mut self, response: Response) -> io::Result<()> {
         response.append_to(&mut self.out);
         self.send_if_full().await
     }
 
-    /// Send the response to a `read`: a line with the version and the size, and then the content in pieces.
-    ///
-    /// If the file changes between two pieces, fetching the next piece from the cluster fails. That closes the
-    /// connection: the client gets fewer bytes than announced, but never bytes of another version.
+    /// If the file changes between two pieces, the connection is closed: the client gets fewer bytes than announced,
+    /// but never bytes of another version.
     async fn send_contents(&mut self, mut contents: Download) -> io::Result<()> {
         contents.first_line().append_to(&mut self.out);
         while let Some(piece) = contents.reader.chunk().await? {
@@ -214,10 +193,9 @@ impl Connection {
                 self.out.extend_from_slice(&piece);
                 self.send_if_full().await?;
             } else {
-                // Send a large piece without copying it to the buffer. What is in the buffer must go first.
+                // Send a large piece without copying it to the buffer.
                 self.send_buffered().await?;
-                // A piece of this size counts as large, so `contents` holds a permit. End the connection if the client
-                // does not take the piece for some seconds, while others need the memory.
+                // A piece of this size counts as large, so `contents` holds a permit.
                 tokio::select! {
                     sent = timeout(TRANSFER, self.socket.write_all(&piece)) => sent??,
                     () = self.common.budget.used_up() => return Err(too_slow()),
@@ -235,14 +213,14 @@ impl Connection {
     async fn send_buffered(&mut self) -> io::Result<()> {
         if !self.out.is_empty() {
             timeout(TRANSFER, self.socket.write_all(&self.out)).await??;
-            // Unlike `clear`, this frees the buffer, so that an idle connection holds no memory for responses.
+            // Unlike `clear`, this frees the buffer.
             self.out = Vec::new();
         }
         Ok(())
     }
 
-    /// Send the remaining responses and close. Closing a socket with unread bytes resets the connection, and the client
-    /// may lose the last responses; so what it still sends is read and dropped for a short time.
+    /// Closing a socket with unread bytes resets the connection, and the client may lose the last responses. So what it
+    /// still sends is read and dropped for a short time.
     async fn close(&mut self) -> io::Result<()> {
         self.send_buffered().await?;
         self.socket.shutdown().await?;

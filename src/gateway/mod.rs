@@ -3,22 +3,11 @@
 //!
 //! For example, a client sends the two lines `write greeting 5` and `hello`, and gets `OK 42`, where 42 is the new
 //! version of the file. The gateway runs in a node, and turns each request into calls of the [library](keelfs_client).
-//! Here a *client* is a program that has connected to the gateway. The type [`Client`] is something else: the library's
-//! handle to the cluster, which all connections share.
+//! Here a *client* is a program that has connected to the gateway, whereas all connections share one [`Client`] of the
+//! library.
 //!
-//! | file | what it holds |
-//! |---|---|
-//! | `mod` | listening and shutdown |
-//! | `clients` | the connected clients, and which one is disconnected if there are too many |
-//! | `connection` | one client: bytes in, responses out in the order of the requests, deadlines |
-//! | `budget` | the memory limit for large contents |
-//! | `parser` | bytes → requests, pure |
-//! | `operations` | requests → calls of the library |
-//! | `responses` | results → lines of the protocol |
-//!
-//! The name in a request refers to a file in the root directory of the tree. Files written here are ordinary files on
-//! every mount, owned by the user that the node runs as, and files written on a mount can be read here. A file's
-//! version is the one that a mount shows in the extended attribute `user.keelfs.version`.
+//! The name in a request refers to an ordinary file in the root directory of the tree. Files written here are owned by
+//! the user that the node runs as.
 //!
 //! Deliberately absent:
 //!
@@ -27,15 +16,12 @@
 //! * Directories below the root.
 //! * Concurrency within one connection. The requests of one client take effect in the order in which they were sent, so
 //!   each starts after the response to the one before. Cost: pipelining saves network round trips, but no rounds of
-//!   Raft. A client that needs more parallelism opens more connections.
+//!   Raft.
 //!
 //! Decision: there may be many clients, mostly idle. So an idle client uses almost no memory. Busy clients are not
 //! refused, but wait: a large content waits for memory, and a command waits while the gateway's session has too many
-//! commands in flight. Every client has time limits (`CS733_*` in [`limits`](keelfs_base::limits)).
-//!
-//! At the limit of connections, a new client replaces the client that has been idle longest. If none has been idle for
-//! some seconds, the new client gets `ERR_INTERNAL` and is disconnected. A failure of one connection, even a panic,
-//! ends only that connection.
+//! commands in flight. Every client has time limits (`CS733_*` in [`limits`](keelfs_base::limits)). A failure of one
+//! connection, even a panic, ends only that connection.
 
 mod budget;
 mod clients;
@@ -59,7 +45,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How long requests in progress may continue after `stop`.
 const DRAIN: Duration = Duration::from_secs(5);
-/// Pause after a failed accept, which usually means that no file descriptor is left. Avoids a busy loop.
+/// A failed accept usually means that no file descriptor is left. The pause avoids a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// For fuzzing: parse the bytes of a client, which arrive in these pieces, and count the requests and errors.
@@ -119,9 +105,8 @@ async fn serve_at_most(connections: usize, proxy: Proxy, port: Port, stop: Cance
     clients.end(DRAIN).await;
 }
 
-/// Send an error to a client above the limit of connections. The listener accepts nobody meanwhile, but the write
-/// returns at once, because the line fits into the empty send buffer of the new socket. The timeout is only a
-/// safeguard, for which any short time such as [`ACCEPT_PAUSE`] does.
+/// The listener accepts nobody meanwhile, but the line fits into the empty send buffer of the new socket. The timeout
+/// is only a safeguard.
 async fn refuse(mut socket: TcpStream) {
     let mut line = Vec::new();
     Response::Internal.append_to(&mut line);

@@ -1,14 +1,8 @@
-//! Executes the four requests of cs733, a text protocol for reading and writing files over TCP, as calls of a `Client`.
+//! Executes the four requests as calls of a `Client`.
 //!
-//! `write`, `cas` and `delete` are one command each. A `read` takes three queries, in this order:
-//!
-//! 1. The file's inode, with its version.
-//! 2. The seconds until the file expires.
-//! 3. The first chunk of the bytes, with their version.
-//!
-//! If another client writes the file between these queries, the response could pair the old expiry with the new bytes.
-//! But each write raises the version, so the queries 1 and 3 then return different versions. In that case all three are
-//! repeated, until the timeout of the library's client has passed.
+//! A `read` takes three queries: the file's inode, its expiry, and the first chunk of its bytes. If another client
+//! writes the file in between, the response could pair the old expiry with the new bytes. But the first and the last
+//! query then return different versions, and all three are repeated.
 
 use super::budget::{Budget, Permit};
 use super::responses::Response;
@@ -23,10 +17,9 @@ use std::time::{Duration, Instant};
 pub struct Download {
     /// Each of its chunks has at most [`BODY_BYTES_MAX`] bytes.
     pub reader: Reader,
-    /// The time until the file expires. 0: it does not, as in the protocol.
+    /// 0: the file does not expire.
     seconds_left: u64,
-    /// The share of one chunk in the `Budget`, the memory limit for all connections. `None`: the file is so small that
-    /// it needs no permit.
+    /// The permit for one chunk.
     _permit: Permit,
 }
 
@@ -37,8 +30,7 @@ impl Download {
     }
 }
 
-/// Create the file or replace its content, and set its expiry, or remove the expiry if none is given. With a `version`,
-/// the file must have that version; with version 0, it must not exist.
+/// With a `version`, the file must have that version; with version 0, it must not exist.
 pub async fn write(
     client: &Client,
     name: Name,
@@ -47,9 +39,8 @@ pub async fn write(
     content: Bytes,
 ) -> Response {
     let mut options = WriteOptions::new().mode(0o644).reset_expiry();
-    // In the protocol, an expiry of 0 is the same as an absent one: an existing file loses its expiry, but a new file
-    // still gets the `default-ttl` of its directory. A `ttl` of zero would override that default too, so 0 is not
-    // passed on.
+    // With an expiry of 0, an existing file loses its expiry, but a new file still gets the `default-ttl` of its
+    // directory. A `ttl` of zero would override that default too.
     if let Some(ns @ 1..) = expiry_ns {
         options = options.ttl(Duration::from_nanos(ns));
     }
@@ -59,8 +50,8 @@ pub async fn write(
 
     match client.write_small(&path(&name), content, options).await.map_err(Response::from) {
         Ok(file) => Response::Written { version: LogIndex(file.version()) },
-        // `Response::from` says "file not found" also if the name is no regular file, but a directory for example. A
-        // write without a version creates a missing file, so only that cause remains, and "not found" would mislead.
+        // A write without a version creates a missing file. So the name is no regular file, and "not found" would
+        // mislead.
         Err(Response::FileNotFound) if version.is_none() => Response::Internal,
         Err(response) => response,
     }
@@ -81,7 +72,7 @@ pub async fn open(client: &Client, budget: &Budget, name: &Name) -> Result<Downl
         }
         match begin_download(client, budget, &path, &file).await {
             Ok(download) if download.reader.version() == file.version.0 => return Ok(download),
-            // In the next two cases, the file was changed, replaced or removed in the meantime: try again.
+            // In the next two cases, the file was changed, replaced or removed in the meantime.
             Ok(_other_version) => {}
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Changed) => {}
             Err(error) => return Err(error),
@@ -90,7 +81,6 @@ pub async fn open(client: &Client, budget: &Budget, name: &Name) -> Result<Downl
     Err(Error::new(ErrorKind::Changed, "it changed during each attempt to read it"))
 }
 
-/// Read the expiry of a file that was found, wait until the budget has room for one chunk, and read the first chunk.
 async fn begin_download(client: &Client, budget: &Budget, path: &TreePath, file: &Attributes) -> Result<Download> {
     let seconds_left = client.seconds_left(file.ino).await?.unwrap_or(0);
     let length = file.size.min(BODY_BYTES_MAX as u64) as usize;

@@ -1,5 +1,5 @@
-//! Parses the requests of *cs733*, a text protocol for reading and writing whole files over TCP. The bytes may arrive
-//! in pieces of any size.
+//! Parses the requests, without IO or a clock. The same stream gives the same *events*, requests and errors, however it
+//! is split into pieces.
 //!
 //! ```text
 //! read NAME
@@ -8,19 +8,14 @@
 //! cas NAME VERSION COUNT [EXPIRY]     likewise; EXPIRY is in seconds
 //! ```
 //!
-//! Pure: no IO, no clock. The caller passes the bytes that have arrived to [`Parser::push`], or reads them directly
-//! into [`Parser::space`]. [`Parser::next_event`] returns the next *event*: a complete request, or an error. The same
-//! stream gives the same events however it is split into pieces.
+//! Decision: after an error the parser continues only if it knows where the malformed request ends. So an invalid name,
+//! version or expiry gives one error response, but an invalid count ends the connection: the bytes that follow could be
+//! content or a request. Content must never be executed as requests, because a client may store data that an attacker
+//! has made. A count above [`PUT_BYTES_MAX`] is treated like an invalid one, so that the gateway need not read content
+//! that it will refuse. Cost: a client that sends too large a file loses the requests that it pipelined after it.
 //!
-//! Decision: after an error the parser continues only if it knows where the malformed request ends. `read` and `delete`
-//! end with their line, whatever it contains. `write` and `cas` end after their content. So an invalid name, version or
-//! expiry gives one error response, but an invalid count ends the connection: the bytes that follow could be content or
-//! a request. Content must never be executed as requests, because a client may store data that an attacker has made.
-//! A count above [`PUT_BYTES_MAX`] is treated like an invalid one, so that the gateway need not read content that it
-//! will refuse. Cost: a client that sends too large a file loses the requests that it pipelined after it.
-//!
-//! Lines end with CRLF. After a line feed without a carriage return the parser does not wait for more, but reports that
-//! it is out of sync: a user who types into `nc` without `-C` gets an error instead of no response.
+//! Lines end with CRLF. After a line feed without a carriage return the parser is out of sync: a user who types into
+//! `nc` without `-C` gets an error instead of no response.
 
 use bytes::buf::Limit;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -32,7 +27,7 @@ const VERBS: [&[u8]; 4] = [b"read", b"write", b"cas", b"delete"];
 /// Bytes read at a time when the length of the request is not known yet.
 const PIECE_BYTES: usize = 4 << 10;
 
-/// One well-formed request. `expiry_ns` is the time until the file expires, or `None` if the request gives no expiry.
+/// `expiry_ns` is the time until the file expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Read { name: Name },
@@ -41,14 +36,12 @@ pub enum Request {
     Delete { name: Name },
 }
 
-/// What the parser has found in the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parsed {
     Request(Request),
-    /// A malformed request whose end is known: send an error response and continue.
+    /// A malformed request whose end is known.
     Malformed,
-    /// A malformed request whose end cannot be found: send an error response and close the connection. All later events
-    /// are the same.
+    /// A malformed request whose end cannot be found. All later events are the same.
     OutOfSync,
 }
 
@@ -65,7 +58,6 @@ pub struct Parser {
 enum Expecting {
     #[default]
     Line,
-    /// The content of a request whose first line was parsed.
     Content {
         head: Head,
         length: usize,
@@ -88,15 +80,10 @@ enum Head {
     Malformed,
 }
 
-/// A parsed first line.
 enum FirstLine {
     Complete(Request),
     Malformed,
-    /// Content of `length` bytes follows.
-    BeforeContent {
-        head: Head,
-        length: usize,
-    },
+    BeforeContent { head: Head, length: usize },
     OutOfSync,
 }
 
@@ -107,7 +94,7 @@ impl Parser {
         }
     }
 
-    /// The next complete or malformed request; `None`: more bytes are needed.
+    /// `None`: more bytes are needed.
     pub(crate) fn next_event(&mut self) -> Option<Parsed> {
         let event = self.take_event();
         if self.buffer.is_empty() {
@@ -133,10 +120,8 @@ impl Parser {
         }
     }
 
-    /// Space at the end of the buffer, into which the caller can read from its socket instead of calling
-    /// [`Parser::push`]. While a content is awaited, the space ends with that content and its CRLF. If the buffer has
-    /// all of these bytes already, the space still has one byte, because a read of 0 bytes would look like the end of
-    /// the stream.
+    /// Space into which the caller can read from its socket instead of calling [`Parser::push`]. The space is never
+    /// empty, because a read of 0 bytes would look like the end of the stream.
     pub fn space(&mut self) -> Limit<&mut BytesMut> {
         let bytes = match self.state {
             Expecting::Content { length, .. } => (length + CRLF_BYTES).saturating_sub(self.buffer.len()).max(1),
@@ -146,7 +131,7 @@ impl Parser {
         (&mut self.buffer).limit(bytes)
     }
 
-    /// The whole length of the content that is arriving. 0 if the parser awaits no content.
+    /// The whole length of the content that is arriving, or 0.
     pub(crate) fn awaited_content_bytes(&self) -> usize {
         match self.state {
             Expecting::Content { length, .. } => length,
@@ -154,12 +139,11 @@ impl Parser {
         }
     }
 
-    /// Whether a request has begun and is not complete.
     pub(crate) fn is_within_request(&self) -> bool {
         !self.buffer.is_empty() || matches!(self.state, Expecting::Content { .. })
     }
 
-    /// Remove the first line from the buffer, and parse it. `None`: the line is incomplete.
+    /// `None`: the line is incomplete.
     fn take_line(&mut self) -> Option<FirstLine> {
         match line_end(&self.buffer) {
             LineEnd::At(end) => {
@@ -172,7 +156,7 @@ impl Parser {
         }
     }
 
-    /// Remove the content and its CRLF from the buffer. `None`: they are incomplete.
+    /// `None`: the content or its CRLF is incomplete.
     fn take_content(&mut self, length: usize) -> Option<Parsed> {
         let after_content = self.buffer.get(length..)?;
         match after_content {
@@ -190,7 +174,6 @@ impl Parser {
         }
     }
 
-    /// Discard the buffer, and all bytes that arrive from now on.
     fn give_up(&mut self) -> Parsed {
         self.buffer = BytesMut::new();
         self.state = Expecting::OutOfSync;
@@ -210,11 +193,9 @@ impl Head {
     }
 }
 
-/// Where the first line of the buffer ends.
 enum LineEnd {
     /// The position of its CRLF.
     At(usize),
-    /// More bytes are needed.
     NotYet,
     /// The line is too long, or ends without a carriage return.
     Invalid,
@@ -230,13 +211,13 @@ fn line_end(buffer: &[u8]) -> LineEnd {
     }
 }
 
-/// Whether a line that has no line feed yet exceeds the limit. The carriage return of its CRLF does not count.
+/// The carriage return of an incomplete CRLF does not count.
 fn is_too_long(line: &[u8]) -> bool {
     line.strip_suffix(b"\r").unwrap_or(line).len() > CS733_LINE_BYTES_MAX
 }
 
-/// Whether an incomplete line begins with a verb of the protocol, or a part of one. A client of another protocol may
-/// wait for a response without ever ending a line. This check gives it an error at once.
+/// A client of another protocol may wait for a response without ever ending a line. This check gives it an error at
+/// once.
 fn may_begin_a_request(line: &[u8]) -> bool {
     match line.iter().position(|byte| *byte == b' ') {
         Some(end) => VERBS.contains(&&line[..end]),
@@ -255,13 +236,11 @@ fn parse_line(line: &[u8]) -> FirstLine {
         [b"write", name, count, expiry] => with_content(count, || write_head(name, expiry)),
         [b"cas", name, version, count] => with_content(count, || cas_head(name, version, NO_EXPIRY)),
         [b"cas", name, version, count, expiry] => with_content(count, || cas_head(name, version, expiry)),
-        // The verb is unknown, or a `write` or `cas` has too few or too many operands. So content of an unknown length
-        // may follow.
+        // Content of an unknown length may follow.
         _ => FirstLine::OutOfSync,
     }
 }
 
-/// `read` and `delete` have one operand, the name.
 fn name_only(operands: &[&[u8]], request: impl FnOnce(Name) -> Request) -> FirstLine {
     match operands {
         [field] => parse_name(field).map_or(FirstLine::Malformed, |name| FirstLine::Complete(request(name))),
@@ -269,8 +248,6 @@ fn name_only(operands: &[&[u8]], request: impl FnOnce(Name) -> Request) -> First
     }
 }
 
-/// The first line of a `write` or `cas`, after which `count` bytes of content follow. `parse_head` parses the other
-/// operands.
 fn with_content(count: &[u8], parse_head: impl FnOnce() -> Option<Head>) -> FirstLine {
     match number(count).and_then(|count| usize::try_from(count).ok()) {
         Some(length) if length <= PUT_BYTES_MAX => {
@@ -295,12 +272,11 @@ fn seconds_as_ns(field: &[u8]) -> Option<u64> {
     number(field)?.checked_mul(1_000_000_000)
 }
 
-/// In the protocol, an expiry of 0 means none.
 fn expiry_unless_zero(ns: u64) -> Option<u64> {
     (ns > 0).then_some(ns)
 }
 
-/// A [`Name`] without CR. Spaces and LF cannot occur, because they end a field or a line.
+/// Spaces and LF cannot occur, because they end a field or a line.
 fn parse_name(field: &[u8]) -> Option<Name> {
     if field.contains(&b'\r') {
         return None;

@@ -1,8 +1,4 @@
-//! The response lines of cs733, a text protocol for reading and writing files over TCP, and which one each failure
-//! gets.
-//!
-//! The protocol has only four errors for a request. Three have a specific meaning: a wrong version, a missing file, and
-//! a malformed request. Every other failure becomes the fourth, `ERR_INTERNAL`.
+//! The response lines, and which one each failure gets.
 
 use keelfs_client::{Error, ErrorKind};
 use keelfs_fs::LogIndex;
@@ -28,8 +24,7 @@ pub enum Response {
     Malformed,
     /// The port does not serve the client's user.
     AccessDenied,
-    /// The request failed, or its outcome is unknown. For example, there is no majority, the storage has failed, or a
-    /// `write` names something that is not a regular file.
+    /// The request failed, or its outcome is unknown. The protocol has no more specific error.
     Internal,
 }
 
@@ -55,8 +50,7 @@ impl From<Error> for Response {
     fn from(error: Error) -> Response {
         match error.kind() {
             ErrorKind::VersionMismatch { current } => Response::VersionMismatch { current: LogIndex(current) },
-            // The protocol knows only regular files, so a directory or a link counts as a missing file. A `write`
-            // would create a missing file, so `operations.rs` changes this response to `Internal` for a `write`.
+            // The protocol knows only regular files, so a directory or a link counts as a missing file.
             ErrorKind::NotFound | ErrorKind::IsADirectory | ErrorKind::WrongKind => Response::FileNotFound,
             _ => Response::Internal,
         }
