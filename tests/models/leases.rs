@@ -27,11 +27,11 @@ enum Rule {
     RestartedVotersWait,
     /// A leader hands over only when all leases that it gave have ended.
     HandOverWaits,
-    /// A committed entry is announced only when every holder of a lease has heard it.
+    /// A committed entry is announced only when every leaseholder has heard it.
     LeaseholdersHear,
-    /// A holder answers nothing before it has applied everything that the leader had when it gave the lease.
+    /// A leaseholder answers nothing before it has applied everything that the leader had when it gave the lease.
     LeaseHasFirst,
-    /// A holder does not answer while an entry that it has heard is missing in its state.
+    /// A leaseholder does not answer while an entry that it has heard is missing in its state.
     HeardIsAwaited,
     /// A leader answers by itself only while it is trusted.
     LeadersAreTrusted,

@@ -5,8 +5,8 @@
 //! Without any one of them, it finds a fault, and prints the steps that lead to it. Whoever changes a rule should
 //! change it here first.
 //!
-//! Absent: mounts and services, changes of the membership, and a notice that expires after its machine has read the
-//! notices. That takes a machine that is paused or cut off for 30 s.
+//! Absent: mounts and services, changes of the membership, and an intent that expires after its machine has read the
+//! intents. That takes a machine that is paused or cut off for 30 s.
 
 use std::collections::HashMap;
 
@@ -15,21 +15,21 @@ const MACHINES: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
-    /// A machine opens its notice before it checks anything.
+    /// A machine opens its intent before it checks anything.
     IntentComesFirst,
-    /// A machine reads the notices before it asks the nodes.
+    /// A machine reads the intents before it asks the nodes.
     IntentsBeforeNodes,
-    /// A machine gives up if it finds an older notice.
+    /// A machine gives up if it finds an older intent.
     OldestIntentWins,
-    /// A machine gives up if its own notice has expired.
+    /// A machine gives up if its own intent has expired.
     OwnIntentIsFound,
     /// A machine gives up if another one shuts down.
     ShutdownHasTheTurn,
     /// A machine gives up unless a majority is ready without its node.
     MajorityStays,
-    /// A machine keeps its notice until its node is down, or its shutdown has a notice too.
+    /// A machine keeps its intent until its node is down, or its shutdown has an intent too.
     TurnLasts,
-    /// A machine that gives up closes its notice.
+    /// A machine that gives up closes its intent.
     WaitersHaveNoIntent,
 }
 
@@ -88,7 +88,7 @@ struct Machine {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct World {
     machines: [Machine; MACHINES],
-    /// The machines with an open notice, the oldest notice first.
+    /// The machines with an open intent, the oldest intent first.
     intents: Vec<usize>,
 }
 
@@ -172,7 +172,7 @@ impl Model {
         if let Some(step) = step {
             events.push((format!("{at}: {step:?}"), self.after(world, at, step)));
         }
-        // The notice of a killed process expires, and so may that of a machine that is slow to read the notices.
+        // The intent of a killed process expires, and so may that of a machine that is slow to read the intents.
         if world.intents.contains(&at) && matches!(step, None | Some(Step::ReadIntents)) {
             let mut next = world.clone();
             next.intents.retain(|other| *other != at);
