@@ -1,13 +1,11 @@
 //! One node's replica of the file system. This is the only user of openraft.
 //!
-//! openraft decides what the Raft algorithm does. This crate gives it a log, a state machine and a network, and adds
-//! what Raft lacks: leases for reads, the admission of nodes, the handling of full disks, and the repair of damage.
+//! This crate gives openraft a log, a state machine and a network, and adds what Raft lacks: leases for reads, the
+//! admission of nodes, the handling of full disks, and the repair of damage.
 //!
 //! Other crates use a [`Replica`]. For example, [`Replica::propose`] on the leader stamps a command with the time, and
 //! passes it to openraft. `storage` appends the entry, `transport` sends it to the followers, and `storage` applies it
 //! when it is committed.
-//!
-//! The file data in an entry is its *body*. A *witness* is a voter with a small disk, which frees old bodies.
 //!
 //! Each layer uses only itself and the layers with lower numbers.
 //!
@@ -31,14 +29,14 @@
 //!
 //! * A restarted leader does not resume its term, although openraft could do that. It would lead at once, before the
 //!   other members have checked that its disk is not an old copy (`members::admission`).
-//! * Pre-vote is on: a node begins an election only if a majority would vote for it.
+//! * Pre-vote is on.
 //! * A proposal is in memory only once. The log's writer, its cache of recent entries and the messages to all peers
 //!   share that copy. At most 64 MiB of proposals are in flight.
 //! * A storage error, a panic in openraft, or an entry that cannot be decoded ends the replica for good
 //!   ([`Replica::failed`]). The process must then end, and its next start recovers from the log.
 //!
-//! Sources: Ongaro's thesis (chapters 4 to 6); openraft 0.10.2. The workspace's `Cargo.toml` lists what we assume
-//! of that version, and comments name the places in its source.
+//! Sources: Ongaro's thesis (chapters 4 to 6); openraft 0.10.2. The workspace's `Cargo.toml` lists what we assume of
+//! that version, and comments name the places in its source.
 
 mod base;
 mod leases;

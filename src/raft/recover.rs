@@ -1,13 +1,11 @@
 //! A new cluster from the log of one node, when a majority of the old cluster is lost for good.
 //!
-//! `keelfs recover` runs on a stopped node, preferably the one with the newest log ([`log_end`]). It tells the user
-//! which files will lack data ([`LostData`]), and then appends one more entry: a membership with only this node
-//! ([`lead_alone`]). A majority of the old members has never accepted that entry. That does no harm, because the new
-//! cluster has an id of its own, so that no process of the old cluster can take part.
+//! `keelfs recover` appends one more entry to the log of a stopped node: a membership with only this node. A majority
+//! of the old members has never accepted that entry. That does no harm, because the new cluster has an id of its own,
+//! so that no process of the old cluster can take part.
 //!
-//! A *body* is the file data of an entry. A node that installs a peer's Raft snapshot first *imports* the bodies to
-//! which that Raft snapshot refers, each under the index of its entry. If the node has stopped during an install, these
-//! bodies could clash with the entries of the new cluster. [`lead_alone`] prevents that.
+//! If the node has stopped during the install of a peer's Raft snapshot, the imported bodies could clash with the
+//! entries of the new cluster. [`lead_alone`] prevents that.
 
 use super::base::blocking::{durable, io_error};
 use super::base::payload::{Recorded, StoredMeta, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
@@ -25,7 +23,6 @@ use std::io;
 
 /// How many entries at the end of the log are searched for the time of the last change.
 const LOOK_BACK: u64 = 1000;
-/// How many entries of a directory are listed at once.
 const PAGE_ENTRIES: u32 = 1000;
 
 /// How recent the data of a stopped node is.
@@ -38,7 +35,7 @@ pub struct LogEnd {
     pub changed: Option<Timestamp>,
 }
 
-/// Find out how recent this log is. `None`: the log is empty.
+/// `None`: the log is empty.
 pub fn log_end(log: &Log) -> io::Result<Option<LogEnd>> {
     let state = log.state();
     let Some(last) = state.last.or(state.last_purged) else { return Ok(None) };
@@ -79,7 +76,6 @@ impl LostData {
 /// The paths of all files with data in these sorted bodies, also in snapshots of the tree. The user needs every path,
 /// because the state refers to a missing body until the last file with data in that body is deleted.
 fn paths_with(state: &State, bodies: &[LogIndex]) -> io::Result<Vec<Vec<u8>>> {
-    // The directories that remain to be listed, each with its path.
     let mut directories = vec![(Vec::new(), Ino::ROOT)];
     // Every snapshot contains the root directory, so this lists all snapshots.
     let within = Ino::ROOT;
@@ -89,7 +85,6 @@ fn paths_with(state: &State, bodies: &[LogIndex]) -> io::Result<Vec<Vec<u8>>> {
 
     let mut paths = Vec::new();
     while let Some((directory_path, directory)) = directories.pop() {
-        // List the directory page by page, until a page is empty. A cookie is a position in the listing.
         let page_after = |after| state.answer(&Query::ReadDirectory { ino: directory, after, limit: PAGE_ENTRIES });
         let mut cookie = 0;
         while let Answer::Directory { entries, .. } = page_after(cookie).map_err(io_error)?
@@ -111,7 +106,7 @@ fn paths_with(state: &State, bodies: &[LogIndex]) -> io::Result<Vec<Vec<u8>>> {
     Ok(paths)
 }
 
-/// Whether a file has data in one of these sorted bodies.
+/// `bodies` must be sorted.
 fn has_data_in(state: &State, ino: Ino, bodies: &[LogIndex]) -> bool {
     let whole_file = Query::Content { ino, offset: 0, length: u64::MAX };
     let Ok(Answer::Content(content)) = state.answer(&whole_file) else { return false };
@@ -132,8 +127,7 @@ fn final_state(log: &Log) -> io::Result<State> {
 /// Change the log, which ends with `last`, so that this node is the only member from its next start on. The node must
 /// have a new cluster id already.
 pub async fn lead_alone(log: &Log, own: NodeId, address: &NodeAddress, last: EntryId) -> io::Result<()> {
-    // The new cluster begins in a term after all that this node knows, in which the node has voted for itself. The vote
-    // is not committed, because the node has won no election yet.
+    // The vote is not committed, because the node has won no election yet.
     let voted = log.vote().map(|vote| decode_vote(&vote)).transpose().map_err(io_error)?;
     let term = voted.map_or(0, |vote| vote.term).max(last.term) + 1;
     let nodes = BTreeMap::from([(own, Member::at(address))]);
@@ -164,13 +158,9 @@ pub async fn lead_alone(log: &Log, own: NodeId, address: &NodeAddress, last: Ent
 
 /// Where the log has both an uncommitted entry and an imported body, replace the imported body with the entry's own.
 ///
-/// While an entry is in the log, reads get the entry's own body. When the entry is purged, the log keeps only the
-/// imported body, which it takes for the committed one. Without this function, a file could change its content:
-///
-/// 1. This node has an uncommitted entry 90. The old cluster has committed a different entry 90, and this node has
-///    imported the body of that entry.
-/// 2. The new cluster commits this node's entry 90, and a file refers to its body.
-/// 3. Entry 90 is purged. From then on, the file shows the data of the old cluster's entry.
+/// While an entry is in the log, reads get the entry's own body. A purge keeps only the imported body, which may belong
+/// to a different entry that the old cluster has committed. So a file of the new cluster could change its content at
+/// the purge.
 async fn prefer_own_bodies(log: &Log, last: EntryId) -> io::Result<()> {
     // If the newest Raft snapshot ends with an entry that this log lacks, the node has received it completely from a
     // peer. That Raft snapshot replaces the entries of the log, so the imported bodies are the right ones.
@@ -183,7 +173,6 @@ async fn prefer_own_bodies(log: &Log, last: EntryId) -> io::Result<()> {
     let first_uncommitted = log.committed().map_or(0, |committed| committed.index + 1);
     let has_entry_and_import = |index: &u64| log.entry_id(*index).is_some() && log.has_import(*index);
     for index in (first_uncommitted..=last.index).filter(has_entry_and_import) {
-        // Read the entry's own body, and import it in place of the peer's.
         let length = log.body_length(index).unwrap_or(0);
         let body = log.read_body(index, 0, length).map_err(io_error)?;
         durable(|done| log.import_body(index, body, done)).await?;

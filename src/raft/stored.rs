@@ -23,8 +23,8 @@ use std::path::Path;
 /// The newest state of a stopped node, and the data of its files.
 pub struct StoredTree {
     pub state: State,
-    /// Descriptions of the damage found in the log, because of which the state may lack changes. Damage to the contents
-    /// of files is not listed: only [`StoredTree::read`] notices it.
+    /// The damage found in the log, because of which the state may lack changes. Damage to the contents of files is not
+    /// listed: only [`StoredTree::read`] notices it.
     pub damage: Vec<String>,
     /// The log ends in an incomplete write, as after a crash. A disk that has lost the end of the log looks the same.
     /// Always `false` for a log that had to be salvaged.
@@ -36,7 +36,7 @@ impl StoredTree {
     /// Open the log in `directory`, and replay it. A damaged log gives what is left of the tree. No node may use the
     /// directory meanwhile.
     pub fn open(directory: &Path) -> io::Result<StoredTree> {
-        // Nothing is written, so the log needs no thread for its writer (`Pumped`).
+        // Nothing is written, so the log needs no thread for its writer.
         let options = Options { threading: Threading::Pumped, cache_bytes: 0, ..Options::default() };
         let disk = ReadOnlyDisk::open(directory)?;
         let first_damage = match StoredTree::open_intact(disk, options.clone()) {
@@ -44,14 +44,12 @@ impl StoredTree {
             result => return result,
         };
 
-        // The log is damaged, so salvage it: open what is left. If that finds the first damage again, list it once.
         let (log, found) = Log::salvage(ReadOnlyDisk::open(directory)?, options).map_err(io_error)?;
         let mut damage = vec![first_damage.clone()];
         damage.extend(found.iter().map(StorageError::to_string).filter(|text| *text != first_damage));
         StoredTree::replay(log, damage)
     }
 
-    /// Open and replay a log without salvaging anything.
     fn open_intact(disk: ReadOnlyDisk, options: Options) -> io::Result<StoredTree> {
         let (log, is_torn) = Log::inspect(disk, options).map_err(io_error)?;
         let tree = StoredTree::replay(log, Vec::new())?;
@@ -59,13 +57,12 @@ impl StoredTree {
     }
 
     /// Load the newest Raft snapshot, and apply the later entries up to the first unreadable one, which is added to
-    /// `damage`. The result has `is_torn: false`, because only the caller that has opened the log can know better.
+    /// `damage`. The caller must set `is_torn`.
     pub(crate) fn replay(log: Log, mut damage: Vec<String>) -> io::Result<StoredTree> {
         let (mut state, first) = match snapshot::load(&log)? {
             None => (State::new(), 0),
-            // A log normally knows the id of the Raft snapshot's last entry, even after a purge. If it does not, the
-            // node has stopped after it stored a peer's Raft snapshot, and before it purged its old entries. These
-            // entries do not continue the snapshot's state, so none of them is applied.
+            // The node has stopped after it stored a peer's Raft snapshot, and before it purged its old entries. These
+            // entries do not continue the snapshot's state.
             Some((meta, state)) if log.entry_id(meta.last.index) != Some(meta.last) => {
                 return Ok(StoredTree { state, damage, is_torn: false, log });
             }
@@ -111,7 +108,7 @@ impl StoredTree {
     }
 }
 
-/// Whether this error means that the log is damaged, so that salvaging it may help. Missing permissions are no damage.
+/// Whether salvaging the log may help.
 fn is_damage(error: &io::Error) -> bool {
     match storage_error(error) {
         Some(StorageError::Damaged { .. }) => true,

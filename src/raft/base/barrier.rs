@@ -4,10 +4,9 @@
 //! gets the lock. A's write must not be executed now. A *barrier* is such a moment, at which a lock was taken from a
 //! holder whose changes may still be in flight.
 //!
-//! The leader *stamps* each command with its clock, the *cluster time*. Each attempt of a command carries the newest
-//! cluster time that its client has heard of. The leader does not propose the command if that time is too long ago, or
-//! before the last barrier. The leader's response then contains a newer time. If the program that made the call is
-//! still waiting, the client sends the command again with that time.
+//! Each attempt of a command carries the newest cluster time that its client has heard of. The attempt is *late* if
+//! that time is too long ago, or before the last barrier. The leader refuses it, and responds with a newer time. If the
+//! program that made the call is still waiting, the client sends the command again with that time.
 
 use keelfs_base::timing::COMMAND_AGE_NS_MAX;
 use keelfs_fs::{ClusterTime, Command};
@@ -25,8 +24,7 @@ struct LastBarrier {
 }
 
 impl Barrier {
-    /// Raise the barrier to `time`, the stamp of this command, if the command sets one. Two commands do: `EndSession`,
-    /// which takes the locks of an expired session, and `Barrier`, by which a client asks for one.
+    /// Raise the barrier to `time`, the stamp of this command, if the command sets one.
     pub(crate) fn raise_for(&self, term: u64, command: &Command, time: ClusterTime) {
         if matches!(command, Command::EndSession { .. } | Command::Barrier) {
             let mut last = self.0.lock();
@@ -39,9 +37,8 @@ impl Barrier {
     /// `applied` is the cluster time of the leader's state, which must contain all entries of earlier terms.
     pub fn admits(&self, term: u64, applied: ClusterTime, heard: ClusterTime) -> bool {
         let mut last = self.0.lock();
-        // This node does not know which barriers earlier leaders have set. But each of those is the stamp of an entry,
-        // and `applied` is not earlier than any stamp in the state. So the first call in a term replaces the barrier of
-        // an earlier term with one at `applied`.
+        // This node does not know the barriers of earlier leaders. But each of those is the stamp of an entry, and so
+        // is not later than `applied`.
         last.take_if(|barrier| barrier.term < term);
         let barrier = last.get_or_insert(LastBarrier { term, time: applied });
 

@@ -1,12 +1,10 @@
 //! How async code waits for the disk, and for long computations.
 //!
 //! By default, all tasks of a node share one thread, which also sends the heartbeats. If that thread waited for the
-//! disk, the followers could start an election. So slow work goes through [`blocking`], [`in_background`] or
-//! [`compute`].
+//! disk, the followers could start an election.
 //!
-//! Simulations run on tokio's `CurrentThread` runtime, which real nodes never use. There, all three functions run the
-//! work at once on the calling thread: a simulated disk does not wait, and only the seed of the simulation may
-//! determine the order of events.
+//! Simulations run on tokio's `CurrentThread` runtime, which real nodes never use. There, the work runs at once on the
+//! calling thread, because only the seed may determine the order of events.
 
 use super::errors::storage_error;
 use keelfs_log::{Done, StorageError};
@@ -19,24 +17,23 @@ use tokio::sync::oneshot;
 /// The niceness of background work. On a busy machine it gets about a tenth of a processor.
 const BACKGROUND_NICE: i32 = 10;
 
-/// Wrap an error of the disk, the network or decoding in an IO error, the type that openraft expects from our storage.
-/// The node ends if our storage returns such an error to openraft. Other callers handle it like any error.
+/// Wrap an error in the type that openraft expects from our storage. The node ends if our storage returns such an error
+/// to openraft.
 pub fn io_error(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     io::Error::other(error)
 }
 
-/// The error for data of a peer that does not fit on this node's disk. `what` describes the data.
+/// The error for data of a peer that does not fit on this node's disk.
 pub fn disk_full(what: &str) -> io::Error {
     let source = io::Error::new(io::ErrorKind::StorageFull, "this node's disk is full: free space on it");
     io_error(StorageError::Io { operation: "import", file: what.into(), source })
 }
 
-/// Whether this error says that the disk is full.
 pub fn is_full(error: &io::Error) -> bool {
     storage_error(error).is_some_and(StorageError::is_full)
 }
 
-/// Run a call that may wait for the disk, on one of tokio's threads for blocking work.
+/// Run a call that may wait for the disk.
 pub async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => call(),
@@ -58,7 +55,6 @@ pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<
         let Some(call) = handed_over.lock().take() else { return };
         // On Linux this sets the priority of the calling thread only. If it fails, the work runs at normal priority.
         let _ = rustix::process::setpriority_process(None, BACKGROUND_NICE);
-        // Sending fails if the caller was cancelled, and then nobody needs the result.
         let _ = done.send(call());
     });
     let taken_back = if thread.is_err() { call.lock().take() } else { None };
@@ -68,27 +64,23 @@ pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<
     }
 }
 
-/// Run a computation that may take long. It stays on the calling thread, so it may borrow the caller's data. tokio
-/// first moves all other tasks of the node to another thread, where heartbeats are still sent and answered. Only the
-/// caller's own task waits, including other branches of its `select!`.
+/// Run a computation that may take long, and may borrow the caller's data. All other tasks of the node move to another
+/// thread. Only the caller's own task waits, including other branches of its `select!`.
 pub fn compute<T>(call: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => call(),
         _ => {
-            // A debug build warns if the thread that runs the node's tasks waits for the disk, and a flag marks that
-            // thread. This thread now gives the tasks away, so clear its flag. The flag need not be restored here: the
-            // runtime sets it on each thread that wakes up to run tasks.
+            // This thread gives the node's tasks away, so a debug build must not warn if it waits. The runtime sets the
+            // flag again on each thread that wakes up to run tasks.
             keelfs_base::telemetry::stalls::set_runs_tasks(false);
             tokio::task::block_in_place(call)
         }
     }
 }
 
-/// Begin a change of the log now. `change` gets the callback that it must pass to the log. The returned future resolves
-/// when the change is durable.
+/// Begin a change of the log now. The returned future resolves when the change is durable.
 pub fn durable(change: impl FnOnce(Done)) -> impl Future<Output = io::Result<()>> {
     let (sender, durable) = oneshot::channel();
-    // Sending fails if the caller was cancelled, and then nobody needs the result.
     change(Box::new(move |result| drop(sender.send(result))));
     async {
         match durable.await {

@@ -1,30 +1,25 @@
-//! Cluster time: a monotonic clock in nanoseconds that only leaders advance. (LogCabin calls it ClusterClock.)
+//! The source of the cluster time on a leader. (LogCabin calls it ClusterClock.)
 //!
-//! All replicas must agree on when a file expires, so no node may decide that by its own clock. Instead, the leader
-//! writes the time into each entry. This *stamp* is the leader's previous stamp, plus the time that has passed on its
-//! own monotonic clock since then.
-//!
-//! Cluster time stands still while there is no leader, and a new leader continues from the last entry that it has
-//! applied. If there was no leader for longer than a failover takes, the new leader first asks the voters how much time
-//! has passed, and adds what a majority confirms (`members::downtime`). So cluster time may fall behind real time, but
-//! is never ahead of it by more than the drift between two clocks: files expire late, never early.
+//! Each stamp is the leader's previous stamp, plus the time that has passed on its monotonic clock since then. Cluster
+//! time stands still while there is no leader. A new leader continues from the last entry that it has applied, and adds
+//! the downtime that a majority confirms (`members::downtime`). So cluster time may fall behind real time, but is never
+//! ahead of it by more than the drift between two clocks: files expire late, never early.
 //!
 //! Cluster time can advance while no client can be heard. For example, a leader loses its majority for a minute, and
-//! then regains it in the same term. Its next stamp is a minute later than its previous one, so every client seems to
-//! have been silent for a minute. The code that expires sessions must allow for that (`node::expiry`).
+//! then regains it in the same term. Every client then seems to have been silent for a minute. The code that expires
+//! sessions must allow for that (`node::expiry`).
 
 use keelfs_fs::{ClusterTime, Timestamp};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// The clock of one node.
 #[derive(Default)]
 pub struct Clock {
-    /// The last reading of the clock. `None`: this node has not led since the process started.
+    /// `None`: this node has not led since the process started.
     last_reading: Mutex<Option<Reading>>,
 }
 
-/// A reading of the clock: in `term`, which this node leads, the cluster time was `time` at the instant `at`.
+/// In `term`, which this node leads, the cluster time was `time` at the instant `at`.
 #[derive(Clone, Copy)]
 struct Reading {
     term: u64,
@@ -38,13 +33,12 @@ impl Clock {
         *self.last_reading.lock() = Some(Reading { term, time, at: now });
     }
 
-    /// Whether the clock has a time for `term` already.
     pub fn has_begun(&self, term: u64) -> bool {
         self.last_reading.lock().is_some_and(|last| last.term == term)
     }
 
-    /// The cluster time with which to stamp a proposal in `term`, at `now`. `applied` is the cluster time of the last
-    /// entry applied here. A stamp is never earlier than `applied`, or than the previous stamp of this term.
+    /// The cluster time for a proposal. It is never earlier than `applied`, the time of the last entry applied here, or
+    /// than the previous stamp of this term.
     ///
     /// Two entries may enter the log in another order than they were stamped. Cluster time is monotonic nevertheless,
     /// because the state machine never lets its time fall.
@@ -65,7 +59,6 @@ impl Clock {
     }
 }
 
-/// The cluster time at `now`: the last reading of this term plus the time since then, but at least `applied`.
 fn time_at(last_reading: Option<Reading>, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
     match last_reading {
         Some(last) if last.term == term => {
@@ -74,7 +67,7 @@ fn time_at(last_reading: Option<Reading>, term: u64, applied: ClusterTime, now: 
             let elapsed = now.saturating_duration_since(last.at).as_nanos() as u64;
             ClusterTime(last.time.0.saturating_add(elapsed)).max(applied)
         }
-        // A reading of an earlier term is ignored: the time in which this node did not lead must not be added.
+        // The time in which this node did not lead must not be added.
         _ => applied,
     }
 }
@@ -85,8 +78,7 @@ pub fn wall() -> Timestamp {
     Timestamp { seconds: since.as_secs() as i64, nanos: since.subsec_nanos() }
 }
 
-/// A wall-clock time as a cluster time. Only for [`WallClockExpiry`](keelfs_base::bugs::Bug::WallClockExpiry), a
-/// deliberate bug that the tests must find: the leader stamps entries with its wall clock, which may jump.
+/// Only for the deliberate bug [`WallClockExpiry`](keelfs_base::bugs::Bug::WallClockExpiry).
 pub fn from_wall(wall: Timestamp) -> ClusterTime {
     ClusterTime((wall.seconds as u64).saturating_mul(1_000_000_000).saturating_add(wall.nanos.into()))
 }

@@ -1,8 +1,7 @@
 //! The failure that ends a replica, and calls that are interrupted because the replica stops.
 //!
 //! When the disk fails, the node's last message and its exit code depend on the kind of the error. But openraft passes
-//! errors on only as text. So each storage error is recorded in [`FirstFailure`] before openraft gets it. Only the
-//! first failure is kept.
+//! errors on only as text. So each storage error is recorded in [`FirstFailure`] before openraft gets it.
 
 use keelfs_log::StorageError;
 use std::fmt;
@@ -14,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 /// Why calls are refused after an orderly stop has begun.
 pub const STOPPING: &str = "this node is stopping";
 
-/// Why a replica has failed.
 #[derive(Clone, Debug)]
 pub enum ReplicaFailure {
     /// The disk failed, or its data is damaged and no peer has an intact copy.
@@ -26,7 +24,7 @@ pub enum ReplicaFailure {
 }
 
 impl ReplicaFailure {
-    /// Convert the failure to an error. A storage error keeps its type, so that callers can downcast to it.
+    /// A storage error keeps its type, so that callers can downcast to it.
     pub fn into_error(self) -> anyhow::Error {
         match self {
             ReplicaFailure::Storage(error) => error.duplicate().into(),
@@ -44,17 +42,15 @@ impl fmt::Display for ReplicaFailure {
     }
 }
 
-/// The first failure of a replica, once there is one. Clones share it.
+/// Clones share the failure.
 #[derive(Clone, Default)]
 pub struct FirstFailure(Arc<SetOnce<ReplicaFailure>>);
 
 impl FirstFailure {
-    /// Record a failure, unless there is one already.
     pub fn report(&self, failure: ReplicaFailure) {
         let _ = self.0.set(failure);
     }
 
-    /// If `result` is a storage error, record it as a failure. Returns `result` unchanged.
     pub fn report_storage_error<T>(&self, result: io::Result<T>) -> io::Result<T> {
         if let Some(error) = result.as_ref().err().and_then(storage_error) {
             self.report(ReplicaFailure::Storage(Arc::new(error.duplicate())));
@@ -71,8 +67,8 @@ impl FirstFailure {
     }
 }
 
-/// Await a call of openraft, unless the replica stops first. In that case the result is `None`, and the call is
-/// dropped: openraft would log an error for each call that still waits when openraft ends.
+/// Await a call of openraft, but drop it if the replica stops first: openraft would log an error for each call that
+/// still waits when openraft ends.
 pub async fn unless_stopped<T>(stop: &CancellationToken, call: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
@@ -81,7 +77,6 @@ pub async fn unless_stopped<T>(stop: &CancellationToken, call: impl Future<Outpu
     }
 }
 
-/// The storage error inside an IO error.
 pub fn storage_error(error: &io::Error) -> Option<&StorageError> {
     error.get_ref()?.downcast_ref()
 }

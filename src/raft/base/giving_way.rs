@@ -4,7 +4,7 @@
 //! (`replica::bad_links`). In the first case, it transfers leadership. But a transfer needs a successor that has all
 //! entries, and bad links may never deliver them. So in the second case, the leader becomes *quiet* for some seconds:
 //! it sends no heartbeat and no entry, and casts no vote. If the other voters are a connected majority, they elect one
-//! of themselves, as after a crash. Otherwise nobody is elected, and the leader continues in its term.
+//! of themselves. Otherwise the leader continues in its term.
 //!
 //! A node that has given way *campaigns last*. Otherwise two bad leaders could replace each other forever. The node can
 //! still be elected, because it may be the only one that has all committed entries.
@@ -32,7 +32,6 @@ impl GivingWay {
         GivingWay { timing, is_quiet: watch::Sender::new(false), last: Mutex::default() }
     }
 
-    /// Record that this node gives way in the term of `leader`.
     pub fn record(&self, leader: LeaderId) {
         *self.last.lock() = Some((leader, Instant::now()));
     }

@@ -1,7 +1,6 @@
 //! Lets the owner keep an upgrade reversible.
 //!
-//! Once all nodes run a new release, the leader raises the *format*, the version of the replicated state. An earlier
-//! release cannot read the new format. The *hold* is the owner's order not to raise it.
+//! The *hold* is the owner's order not to raise the format, so that an earlier release can still read the state.
 //!
 //! The hold is an extended attribute of the tree's root. So it is replicated, outlasts the replacement of any node, and
 //! is nothing new to an earlier release. Its name begins like those of the nightly backup's records, because released

@@ -1,11 +1,7 @@
-//! Keeps the data, or *body*, of a write that the leader has refused as too late, so that the client need not send the
-//! data again.
+//! Keeps the body of a write that the leader has refused as [late](super::barrier).
 //!
-//! A delayed write must not take effect after its sender has lost a lock. So the leader refuses an attempt that was
-//! sent before the last [*barrier*](super::barrier), a moment at which a lock may have been taken from its holder. The
-//! client then sends the command again. But on a slow link, a large body may travel for longer than the time between
-//! two barriers, so every attempt would be late. The leader therefore keeps the body of a late attempt. The client
-//! repeats only the command, which is small and arrives quickly.
+//! On a slow link, a large body may travel for longer than the time between two barriers, so every attempt would be
+//! late. With the body kept here, the client repeats only the command, which is small and arrives quickly.
 
 use bytes::Bytes;
 use keelfs_fs::{Request, Sequence, SessionId};
@@ -16,7 +12,7 @@ use std::collections::VecDeque;
 const BODIES_MAX: usize = 256;
 const BYTES_MAX: usize = 16 << 20;
 
-/// The kept bodies, oldest first.
+/// Oldest first.
 #[derive(Default)]
 pub struct LateBodies(Mutex<VecDeque<LateBody>>);
 
@@ -27,7 +23,6 @@ struct LateBody {
 }
 
 impl LateBodies {
-    /// Keep the body of a request that was refused as late.
     pub fn insert(&self, request: &Request, body: Bytes) {
         if body.is_empty() {
             return;
@@ -39,7 +34,7 @@ impl LateBodies {
         }
     }
 
-    /// Remove and return the body that was kept for this request. `None`: there is none of the right length.
+    /// `None`: no body of the right length was kept for this request.
     pub fn remove(&self, request: &Request) -> Option<Bytes> {
         let mut all = self.0.lock();
         let is_of_request = |kept: &LateBody| kept.session == request.session && kept.sequence == request.sequence;

@@ -1,8 +1,6 @@
 //! Pauses for background tasks that check periodically whether they have work.
 //!
-//! If each task slept for its interval from whenever it finished, an idle node would wake up separately for each task.
-//! Instead, all pauses count from one common start. For example, tasks with intervals of 0.5 s and 1 s wake up together
-//! at each full second after that start.
+//! All pauses count from one common start, so that an idle node does not wake up separately for each task.
 
 use std::sync::OnceLock;
 use std::time::Duration;

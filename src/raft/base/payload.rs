@@ -25,8 +25,7 @@ const FORMAT: u8 = 2;
 
 /// The content of an entry as it is stored, without the body. `keelfs log` shows it.
 ///
-/// `C` is normally a [`Stamped`]: the cluster time, the wall-clock time, and the request. The parameter lets [`stamp`]
-/// encode the two times without the request.
+/// The parameter lets [`stamp`] encode the two times without the request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Recorded<C = Stamped> {
     /// A leader's first entry.
@@ -40,10 +39,9 @@ pub fn recorded(command: &[u8]) -> Result<Recorded, CodecError> {
     decode_formatted("command", command)
 }
 
-/// A membership as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMembers {
-    /// The voters: one set, or the old and the new set while the voters change (joint consensus).
+    /// One set of voters, or the old and the new set during joint consensus.
     configs: Vec<BTreeSet<u64>>,
     /// All members, including learners.
     nodes: BTreeMap<u64, Member>,
@@ -55,8 +53,7 @@ impl StoredMembers {
     }
 }
 
-/// A vote as the log stores it: this node has voted for `node` in `term`. Votes are ordered by their fields, from top
-/// to bottom, and a greater vote may replace a smaller one.
+/// Votes are ordered by their fields, from top to bottom, and a greater vote may replace a smaller one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StoredVote {
     pub term: u64,
@@ -73,21 +70,19 @@ pub struct MembersAt {
     members: StoredMembers,
 }
 
-/// The last entry and the membership of a Raft snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMeta {
     pub last: EntryId,
     pub membership: MembersAt,
 }
 
-/// Encode a value with the format version in front. `what` names the value in errors.
+/// `what` names the value in errors.
 pub fn encode_formatted<T: Serialize>(what: &'static str, value: &T) -> Result<Bytes, CodecError> {
     let mut bytes = codec::encode(what, value)?;
     bytes.insert(0, FORMAT);
     Ok(bytes.into())
 }
 
-/// Decode what [`encode_formatted`] has encoded. The error names both format versions if they differ.
 pub fn decode_formatted<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, CodecError> {
     match bytes.split_first() {
         Some((&FORMAT, rest)) => codec::decode(what, rest),
@@ -108,7 +103,7 @@ pub fn encode_request(request: &Request) -> Result<Vec<u8>, CodecError> {
     codec::encode("request", request)
 }
 
-/// The `command` bytes of an entry, from the times and a request that [`encode_request`] has encoded.
+/// The `command` bytes of an entry, from the times and the result of [`encode_request`].
 ///
 /// bincode encodes a struct or a tuple as its fields in a row, and the request is the last field of [`Stamped`]. So the
 /// encoded times, followed by the encoded request, are exactly the encoding of a `Recorded::Command(Stamped)`.
@@ -122,7 +117,6 @@ pub fn encode_command(stamped: &Stamped) -> Result<Bytes, CodecError> {
     stamp(stamped.cluster, stamped.wall, &encode_request(&stamped.request)?)
 }
 
-/// An entry as the log stores it.
 pub fn to_stored(entry: &Entry) -> Result<log::Entry, CodecError> {
     let no_body = || Body::Bytes(Bytes::new());
     let (command, body) = match &entry.payload {
@@ -135,12 +129,10 @@ pub fn to_stored(entry: &Entry) -> Result<log::Entry, CodecError> {
     Ok(log::Entry { id: entry_id(entry.log_id), command, body })
 }
 
-/// An entry of the log as openraft uses it.
 pub fn from_stored(entry: log::Entry) -> Result<Entry, CodecError> {
     Ok(Entry { log_id: log_id(entry.id), payload: decode(&entry.command, entry.body)? })
 }
 
-/// Decode `command` bytes, with their body.
 pub fn decode(command: &Bytes, body: Body) -> Result<Payload, CodecError> {
     Ok(match recorded(command)? {
         Recorded::Blank => EntryPayload::Blank,
@@ -195,7 +187,7 @@ impl TryFrom<MembersAt> for StoredMembership {
 }
 
 impl StoredMeta {
-    /// The stored form of openraft's metadata. `None`: no entry is applied yet.
+    /// `None`: no entry is applied yet.
     pub fn new(meta: &SnapshotMeta) -> Option<StoredMeta> {
         let last = entry_id(meta.last_log_id?);
         Some(StoredMeta { last, membership: (&meta.last_membership).into() })

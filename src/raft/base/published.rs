@@ -1,8 +1,8 @@
-//! The newest state, for all readers. It is replaced after each batch of applied entries, and reading it never waits.
+//! The newest state, for all readers. Reading it never waits.
 //!
-//! After a batch, three things happen in this order: the state is replaced, the tasks that wait for an index are woken,
-//! and the proposers of the entries get their replies. So a task that was woken for entry 42, or has got the reply to
-//! it, always finds a state that contains entry 42.
+//! After a batch of applied entries, three things happen in this order: the state is replaced, the tasks that wait for
+//! an index are woken, and the proposers get their replies. So a task that was woken for an entry, or has got the reply
+//! to it, always finds a state that contains the entry.
 
 use super::history::History;
 use arc_swap::ArcSwap;
@@ -18,10 +18,9 @@ const HASHES_KEPT: usize = 65_536;
 
 /// What the state machine has made visible to the rest of the node.
 pub struct Published {
-    /// The events of the latest entries, for `keelfs watch` and other watchers.
     pub history: History,
     state: ArcSwap<State>,
-    /// The index of the last entry in `state`. Tasks that wait for a newer state subscribe to it.
+    /// The index of the last entry in `state`.
     applied: watch::Sender<LogIndex>,
     last_stamp: Mutex<Option<LastStamp>>,
     /// The state's hash after each of the last entries.
@@ -30,17 +29,13 @@ pub struct Published {
     format_raised: Mutex<LogIndex>,
 }
 
-/// The last entry with a *stamp* that this node has applied. The stamp is the time that the leader gives each command.
-/// Blank entries and memberships have none.
-///
-/// This links the cluster time to this node's own clock, and so tells how much time has passed since the entry. A new
-/// leader needs that to continue the cluster time after all nodes were stopped.
+/// The last stamped entry that this node has applied. Blank entries and memberships have no stamp. A new leader needs
+/// this to count the downtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastStamp {
-    /// The entry's index, or 0 if it is unknown. That is the case after a Raft snapshot was loaded, which contains the
-    /// cluster time, but not which entry has set it.
+    /// 0 after a Raft snapshot was loaded, which contains the cluster time, but not which entry has set it.
     pub index: u64,
-    /// The entry's term. For an unknown entry, this is the term of the Raft snapshot's last entry, which may be later.
+    /// For an unknown entry, this is the term of the Raft snapshot's last entry, which may be later.
     pub term: u64,
     pub cluster: ClusterTime,
     /// When the entry was applied here.
@@ -69,18 +64,17 @@ impl Published {
         *self.applied.borrow()
     }
 
-    /// Subscribe to the index of the last applied entry.
     pub fn watch(&self) -> watch::Receiver<LogIndex> {
         self.applied.subscribe()
     }
 
-    /// Whether anybody waits for a newer state. If nobody does, a follower may put off applying entries, to apply more
-    /// of them at once. Every holder of a receiver from [`Published::watch`] counts as waiting.
+    /// Whether anybody waits for a newer state. If nobody does, a follower may put off applying entries. Every receiver
+    /// from [`Published::watch`] counts as waiting.
     pub fn is_awaited(&self) -> bool {
         self.applied.receiver_count() > 0
     }
 
-    /// Publish a state. `hashes` contains the hash after each entry of its batch, in order.
+    /// `hashes` contains the hash after each entry of the batch, in order.
     pub fn publish(&self, state: &State, hashes: &[(LogIndex, u128)]) {
         {
             let mut kept = self.hashes.lock();
@@ -102,13 +96,12 @@ impl Published {
         *self.format_raised.lock()
     }
 
-    /// The last stamp that was applied. `None`: there is none yet.
     pub fn last_stamp(&self) -> Option<LastStamp> {
         *self.last_stamp.lock()
     }
 
-    /// Record the stamp of an entry. Call this before publishing the state that results from the entry, so that a task
-    /// that has waited for the entry finds no older stamp.
+    /// Call this before publishing the state that results from the entry, so that a task that has waited for the entry
+    /// finds no older stamp.
     pub fn set_last_stamp(&self, stamp: LastStamp) {
         *self.last_stamp.lock() = Some(stamp);
     }

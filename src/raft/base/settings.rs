@@ -14,12 +14,11 @@ const CORE_QUEUE_MAX: u64 = 8192;
 ///
 /// When heartbeats stop, a follower waits twice before it starts an election (openraft, `ElectionDeadline`):
 ///
-/// 1. For `election_max` after the last heartbeat, it votes for no other node. This time is called the *voter lease*.
-/// 2. It then waits for a random time between `election_min` and `election_max`. If the follower knows that the
-///    leader's process has ended, it skips this second wait (`replica::succession`).
+/// 1. It observes its voter lease, which lasts for `election_max` after the last heartbeat.
+/// 2. It then waits for a random time between `election_min` and `election_max`, unless it knows that the leader's
+///    process has ended (`replica::succession`).
 ///
-/// With the defaults, the two waits take 1.4 to 1.8 s together. Each follower draws its own random time, so with four
-/// followers, the earliest election starts after about 1.5 s.
+/// With the defaults, the two waits take 1.4 to 1.8 s together.
 ///
 /// A slow disk does not delay heartbeats: a follower registers a heartbeat before it writes, and a leader sends
 /// heartbeats while it writes.
@@ -41,14 +40,14 @@ impl Default for Timing {
 pub struct Tuning {
     /// A Raft snapshot is due after so many bytes of log.
     pub snapshot_after_bytes: u64,
-    /// The entries that a Raft snapshot covers can be purged from the log. But a purge keeps so many of the last ones,
-    /// so that a follower that lags a little can catch up without a Raft snapshot.
+    /// A purge keeps so many of the entries that a Raft snapshot covers, so that a follower that lags a little can
+    /// catch up without a Raft snapshot.
     pub keep_entries: u64,
     /// A purge keeps fewer than `keep_entries` if the log would otherwise keep more than so many bytes.
     pub keep_bytes: u64,
     /// A purge keeps at least so many entries, even if they exceed `keep_bytes`.
     pub keep_entries_min: u64,
-    /// How fast the scrub reads, which checks all stored data for damage once a day. 0 turns the scrub off.
+    /// 0 turns the scrub off.
     pub scrub_bytes_per_second: u64,
 }
 
@@ -64,16 +63,16 @@ impl Default for Tuning {
     }
 }
 
-/// openraft's configuration. Only the timing may vary; keelfs relies on all other values.
+/// Only the timing may vary; keelfs relies on all other values.
 pub(crate) fn config(timing: Timing) -> anyhow::Result<Arc<Config>> {
     let config = Config {
         cluster_name: "keelfs".into(),
         heartbeat_interval: timing.heartbeat.as_millis() as u64,
         election_timeout_min: timing.election_min.as_millis() as u64,
         election_timeout_max: timing.election_max.as_millis() as u64,
-        // A node first asks whether it could win an election, so a node that is cut off does not raise the term.
+        // A node that is cut off must not raise the term.
         enable_pre_vote: Some(true),
-        // Elections are enabled later, when the other members have admitted this process (`members::admission`).
+        // Elections are enabled after the admission.
         enable_elect: false,
         // A restarted leader would otherwise try to lead again, without waiting for its admission.
         enable_leader_restore: Some(false),

@@ -1,11 +1,7 @@
 //! How well this node's disk keeps up.
 //!
-//! The log storage reports here when it begins and ends each append, and how long it took to save each vote. Two
-//! decisions depend on that:
-//!
-//! * A follower whose disk hangs refuses heartbeats, so that the leader does not count it as healthy. A leader whose
-//!   disk hangs hands the leadership to another node.
-//! * A node whose disk is slow waits longer before it begins another election ([`Syncs::delay_next_election`]).
+//! A follower whose disk hangs refuses heartbeats, so that the leader does not count it as healthy. A leader whose disk
+//! hangs transfers leadership.
 
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -13,18 +9,15 @@ use std::time::{Duration, Instant};
 /// A disk that completes no append for so long counts as hung.
 pub const HUNG_TIME: Duration = Duration::from_secs(8);
 
-/// The progress of this node's writes to its log.
 #[derive(Default)]
 pub struct Syncs(Mutex<SyncStatus>);
 
 #[derive(Default)]
 struct SyncStatus {
-    /// The bytes of appends that have begun and are not durable yet.
     unsynced_bytes: usize,
     /// Since when appends have waited without any of them completing. `None`: no append waits.
     stalled_since: Option<Instant>,
-    /// The time until which this node begins no election ([`Syncs::delay_next_election`]). `None`: it has saved no
-    /// vote since its start.
+    /// See [`Syncs::delay_next_election`]. `None`: this node has saved no vote since its start.
     election_end: Option<Instant>,
 }
 
@@ -46,7 +39,6 @@ impl Syncs {
         self.0.lock().unsynced_bytes
     }
 
-    /// How long appends have waited without any of them completing.
     pub fn stalled_time(&self) -> Duration {
         self.0.lock().stalled_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
@@ -55,8 +47,7 @@ impl Syncs {
     ///
     /// An election takes three such syncs in a row: the candidate saves its vote, the voters save theirs, and the
     /// winner saves that it has won. On slow disks, that may be longer than the election timeout. Each timeout would
-    /// then begin a new election, and end the previous one before it has a winner. So this node begins no election for
-    /// three times `sync_time`, but for at most [`HUNG_TIME`].
+    /// then begin a new election, and end the previous one before it has a winner.
     pub fn delay_next_election(&self, sync_time: Duration) {
         self.0.lock().election_end = Some(Instant::now() + HUNG_TIME.min(3 * sync_time));
     }

@@ -1,8 +1,7 @@
 //! openraft's type parameters, and conversions between its types and those of the log.
 //!
-//! openraft and our log both identify an entry by `(term, node, index)`. openraft's type for that is `LogId`. The log
-//! and the messages between nodes use our own [`EntryId`], so that no format depends on how openraft serializes its
-//! types.
+//! The log and the messages between nodes use our own [`EntryId`] instead of openraft's `LogId`, so that no format
+//! depends on how openraft serializes its types.
 
 use bytes::Bytes;
 use keelfs_fs::{ClusterTime, Outcome, Request, Timestamp};
@@ -40,20 +39,18 @@ pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
 pub type Snapshot<D> = openraft::Snapshot<LeaderId, Membership, D>;
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<Types>;
 pub type AppendResult = openraft::raft::AppendResult<Types>;
-/// A receiver of openraft's metrics, which always has their newest value.
 pub type Metrics = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;
-/// A receiver of only some of the metrics. They change with the vote, the role and the membership, and when a message
-/// of the leader arrives, but not with the progress of the log.
+/// These metrics change with the vote, the role and the membership, and when a message of the leader arrives, but not
+/// with the progress of the log.
 pub type RoleMetrics =
     openraft::type_config::alias::WatchReceiverOf<Types, openraft::metrics::RaftServerMetrics<Types>>;
 
-/// openraft's metrics, in which it publishes its status: the role, the vote, the membership, the progress of followers.
-/// This handle can be created and cloned before Raft runs.
+/// A handle of openraft's metrics that can be created and cloned before Raft runs.
 #[derive(Clone, Default)]
 pub struct SharedMetrics(Arc<OnceLock<Metrics>>);
 
 impl SharedMetrics {
-    /// Connect this handle and its clones to openraft's metrics. Called once, when openraft has started.
+    /// Called once, when openraft has started.
     pub fn begin(&self, metrics: Metrics) {
         let _ = self.0.set(metrics);
     }
@@ -66,13 +63,11 @@ impl SharedMetrics {
         self.read(Clone::clone)
     }
 
-    /// The membership that is in effect.
     pub fn membership(&self) -> Arc<StoredMembership> {
         self.read(|metrics| metrics.membership_config.clone())
     }
 
-    /// A part of the newest metrics, without a copy of the rest. `part` runs under the lock. It is a function pointer,
-    /// so it cannot capture this handle and take the lock again.
+    /// `part` runs under the lock. It is a function pointer, so it cannot capture this handle and take the lock again.
     pub fn read<T>(&self, part: fn(&RaftMetrics<Types>) -> T) -> T {
         match self.0.get() {
             Some(metrics) => part(&metrics.borrow_watched()),
@@ -99,7 +94,6 @@ pub struct Proposal {
     pub body: Body,
 }
 
-/// The length of a body in bytes, whether it is in memory or not.
 pub fn body_length(body: &Body) -> u32 {
     match body {
         Body::Bytes(bytes) => bytes.len() as u32,
@@ -121,12 +115,10 @@ impl fmt::Debug for Proposal {
     }
 }
 
-/// The result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Applied {
     /// The entry was blank or a membership.
     Nothing,
-    /// The entry was a command, with this reply or refusal.
     Outcome(Outcome),
 }
 

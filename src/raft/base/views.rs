@@ -1,7 +1,6 @@
-//! Views: states that this node keeps for clients that read a whole tree as of one log entry, such as backups.
+//! The states that this node keeps as views, for clients such as backups.
 //!
-//! A state consists of persistent maps, which share their unchanged parts with newer states. So a view costs memory
-//! only for what changes while it is kept. The data of files is in the log, as the *bodies* of entries. The log keeps
+//! A state consists of persistent maps, so a view costs memory only for what changes while it is kept. The log keeps
 //! the bodies to which a view refers, even if their files are deleted meanwhile ([`crate::storage::housekeeping`]).
 //!
 //! A client may disappear without ending its view. So a view ends when it has not been used for [`VIEW_IDLE_SECONDS`],
@@ -18,7 +17,7 @@ use std::time::{Duration, Instant};
 
 const IDLE_TIME: Duration = Duration::from_secs(VIEW_IDLE_SECONDS);
 
-/// The views of this node, each identified by the index of its last entry.
+/// Each view is identified by the index of its last entry.
 pub struct Views {
     published: Arc<Published>,
     kept: Mutex<BTreeMap<LogIndex, KeptState>>,
@@ -26,9 +25,7 @@ pub struct Views {
 
 struct KeptState {
     state: Arc<State>,
-    /// How many clients share the view.
     clients: u32,
-    /// When a client last used the view.
     used: Instant,
 }
 
@@ -37,8 +34,7 @@ impl Views {
         Views { published, kept: Mutex::default() }
     }
 
-    /// Keep the newest state as a view for a client. Returns the index of the state, which identifies the view. `None`:
-    /// there are too many views.
+    /// Keep the newest state as a view. `None`: there are too many views.
     pub fn keep(&self) -> Option<LogIndex> {
         let mut kept = self.kept.lock();
         // Read the state only under the lock, so that no body of the new view can be freed. The task that frees bodies
@@ -49,7 +45,6 @@ impl Views {
         //   state is dead in the view too.
         let state = self.published.state();
         let at = state.applied();
-        // A client that shares an existing view adds none, so the limit does not apply to that client.
         let is_full = kept.len() >= VIEWS_MAX;
         if is_full && !kept.contains_key(&at) {
             return None;
@@ -72,7 +67,7 @@ impl Views {
         self.kept.lock().contains_key(&at)
     }
 
-    /// Note that one client no longer needs this view. The view ends with its last client.
+    /// A view ends with its last client.
     pub fn end(&self, at: LogIndex) {
         let mut kept = self.kept.lock();
         if let Some(view) = kept.get_mut(&at) {

@@ -1,10 +1,4 @@
 //! Which committed entries may be applied and shown.
-//!
-//! A node with a lease, a *holder*, answers reads from its own memory. So no entry may become visible before each
-//! holder has *heard* the entry, which means that the holder no longer gives answers that the entry outdates. For
-//! example, entry 45 is committed, but node 2 has a lease and has reported only entry 43 as heard. The leader then
-//! *announces* the entries up to 43, which lets all nodes apply them. The entries 44 and 45 wait for the next report of
-//! node 2, or for the end of its lease.
 
 use super::leaseholders::LeaseholderId;
 use super::table::LeaseTable;
@@ -18,34 +12,28 @@ use std::time::Instant;
 use tokio::time::timeout_at;
 
 impl Leases {
-    /// Announce the entries up to `committed` that all holders of a lease have heard. Returns the last of them, up to
-    /// which entries may be applied and shown. A follower calls this too, but its `committed` contains only what the
-    /// leader has announced already.
+    /// Announce the entries up to `committed` that all leaseholders have heard, and return the last of them. A follower
+    /// calls this too, but its `committed` contains only what the leader has announced already.
     pub fn announce(&self, committed: u64) -> u64 {
         self.table.lock().announce(committed, Instant::now())
     }
 
-    /// Like [`Leases::announce`], but returns a log id, a term and an index, for a message to a follower.
+    /// Like [`Leases::announce`], but returns a log id, for a message to a follower.
     ///
-    /// Only the term of `committed` is at hand. For example, the leader's term began with entry 40, and entry 45 is
-    /// committed. If an entry from 40 to 45 is announced, it has the same term as entry 45. If entry 39 is announced,
-    /// its term is unknown, and a wrong term would make the follower delete a good entry. The result is then `None`, so
-    /// the message has no commit index.
+    /// Only the term of `committed` is at hand. If the announced entry precedes the leader's term, its term is unknown,
+    /// and a wrong term would make the follower delete a good entry. The result is then `None`.
     ///
-    /// That last case arises only if a broken clock keeps a lease of an earlier term alive. Otherwise every holder has
-    /// heard at least entry 40: the leases of earlier terms have ended before the election, and a new holder counts as
-    /// having heard the leader's whole log.
+    /// That case arises only if a broken clock keeps a lease of an earlier term alive. Otherwise those leases have
+    /// ended before the election, and a new leaseholder counts as having heard the leader's whole log.
     pub fn announced_id(&self, committed: Option<LogId>) -> Option<LogId> {
         let committed = committed?;
         let mut table = self.table.lock();
         let announced = table.announce(committed.index, Instant::now());
-        // The announced entry has the term of `committed` if it is that very entry, or belongs to the leader's term.
         let is_term_known = announced >= committed.index || announced >= table.touches.first_of_term;
         is_term_known.then(|| LogId::new(committed.leader_id, announced))
     }
 
-    /// Record that an append lets `node` apply the entries up to `index`, so that it needs no separate announcement of
-    /// them.
+    /// Record that an append lets `node` apply the entries up to `index`, so that it needs no separate announcement.
     pub fn mark_told(&self, node: NodeId, index: u64) {
         self.table.lock().mark_told(node, index);
     }
@@ -59,13 +47,11 @@ impl Leases {
             if announced >= index {
                 return announced;
             }
-            // An entry is announced when a holder reports it, or when the lease of a holder ends.
             self.wait_for_lease_end_or(changed.changed()).await;
         }
     }
 
-    /// Wait for `event`, but only until a lease may have stopped holding entries back: until the first lease of a node
-    /// ends, or the last lease of this node's clients. If there is no lease, wait at most for [`IDLE_TIME`].
+    /// Wait for `event`, but only until a lease may have stopped holding entries back.
     async fn wait_for_lease_end_or<T>(&self, event: impl Future<Output = T>) {
         let end = {
             let table = self.table.lock();
@@ -84,8 +70,8 @@ impl Leases {
         Some(LogIndex(self.table.lock().announced).max(self.published.applied()))
     }
 
-    /// As the leader, record how far `node` has heard the entries. The `report` has come with the node's response to an
-    /// append. A report of another term is ignored, because it is about the entries of another leader.
+    /// Record a report that has come with the node's response to an append. A report of another term is about the
+    /// entries of another leader.
     pub fn record_report(&self, node: NodeId, report: &LeaseRequest) {
         if self.trust.leader().is_some_and(|leader| leader.term == report.term) {
             self.table.lock().leaseholders.record_heard(LeaseholderId { node, run: report.run }, report.heard);
@@ -95,11 +81,9 @@ impl Leases {
 }
 
 impl LeaseTable {
-    /// See [`Leases::announce`].
     fn announce(&mut self, committed: u64, now: Instant) -> u64 {
         // This node's own clients must have heard the entries too.
         let heard_here = if self.clients.any_has_lease(now) { self.heard(now) } else { committed };
-        // A deliberate bug that the tests must find: entries are announced before the holders have heard them.
         let announced = if bugs::is_enabled(Bug::AnnouncedUnheard) {
             committed
         } else {

@@ -1,19 +1,10 @@
-//! Tells the clients of this node, usually mounts, what to drop from their caches. A client may cache answers only
-//! while it has a *lease* from this node, which it renews again and again.
+//! Tells the clients of this node, usually mounts, what to drop from their caches.
 //!
-//! A change must not become visible while a cache still has an older answer. So the leader waits until this node has
-//! *heard* the entry: until each client with a lease has dropped what the entry *touches*, that is, may change. For
-//! example, entry 42 writes to a file:
-//!
-//! 1. The entry arrives, and is queued as pending ([`Clients::add`]).
-//! 2. The client asks to renew its lease. The response tells it to drop the file's inode, and says that this covers the
-//!    entries up to 42 ([`Clients::extend`]).
-//! 3. With its next renewal, the client *confirms* that it has dropped everything up to entry 42
-//!    ([`Clients::confirm_dropped`]).
+//! The response to each renewal of a lease names what the new entries touch. With its next renewal, the client
+//! *confirms* that it has dropped these objects.
 //!
 //! A client is told about all entries, whatever it has cached, so the node need not remember the contents of caches.
-//! The only exception is the client's own commands, because the client drops what they touch when it sends them. To
-//! use that exception, the client tells the node which session is its own ([`Clients::name_session`]).
+//! The only exception is the client's own commands ([`Clients::name_session`]).
 
 use super::cost::{FarClient, is_lasting};
 use keelfs_base::limits::OBJECTS_MAX;
@@ -27,19 +18,17 @@ use std::time::Instant;
 pub struct Touched {
     pub index: u64,
     pub objects: TouchedObjects,
-    /// The client's request in the entry. It is set only if `objects` follow from the command alone, and do not depend
-    /// on the state. The client that sent the command can then work out the objects itself, and need not be told.
+    /// Set only if `objects` follow from the command alone. The client that sent the command can then work out the
+    /// objects itself, and need not be told.
     pub request: Option<RequestId>,
 }
 
-/// The inodes and names that an entry touches.
 pub enum TouchedObjects {
     Listed(Vec<Object>),
     /// The objects are unknown, or too many to list.
     Anything,
 }
 
-/// Identifies the request of a client.
 #[derive(Clone, Copy)]
 pub struct RequestId {
     pub session: SessionId,
@@ -52,10 +41,9 @@ impl Touched {
     }
 }
 
-/// The leases that this node has given to clients.
 #[derive(Default)]
 pub struct Clients {
-    /// The leases by the id of their client, a number that the client has chosen.
+    /// By the id that the client has chosen.
     leases: BTreeMap<u64, ClientLease>,
     /// The entries that some client with a lease has not confirmed yet, oldest first.
     pending: VecDeque<Touched>,
@@ -67,8 +55,7 @@ struct ClientLease {
     /// The client was asked to drop what entries up to here touch.
     sent: u64,
     until: Instant,
-    /// Which commands count as the client's own: those of this session, from this sequence number on. `None`: the
-    /// client has not named its session.
+    /// The client's own commands are those of this session, from this sequence number on.
     first_own: Option<RequestId>,
     /// When this node last responded to a renewal. The client's next request follows at once, which gives a round trip.
     responded: Instant,
@@ -78,7 +65,7 @@ struct ClientLease {
 }
 
 impl ClientLease {
-    /// A lease that begins `now`, when this node has received the entries up to `received`.
+    /// `received` is the last entry that this node has received.
     fn new(received: u64, until: Instant, now: Instant) -> ClientLease {
         let round_trips = RoundTrips::default();
         ClientLease {
@@ -96,7 +83,6 @@ impl ClientLease {
         self.first_own.map(|first| first.session)
     }
 
-    /// Whether the entry is a command of this client, about which the client need not be told.
     fn is_own(&self, entry: &Touched) -> bool {
         let (Some(first), Some(request)) = (self.first_own, entry.request) else { return false };
         request.session == first.session && request.sequence >= first.sequence
@@ -104,7 +90,6 @@ impl ClientLease {
 }
 
 impl Clients {
-    /// Queue new entries for the clients that have a lease.
     pub fn add(&mut self, entries: Vec<Touched>, now: Instant) {
         self.remove_ended(now);
         if !self.leases.is_empty() {
@@ -113,14 +98,13 @@ impl Clients {
         }
     }
 
-    /// Record the client's session. From the request `first` on, the client drops by itself what its commands touch.
+    /// From the request `first` on, the client drops by itself what its commands touch.
     pub fn name_session(&mut self, client: u64, first: RequestId) {
         if let Some(lease) = self.leases.get_mut(&client) {
             lease.first_own = Some(first);
         }
     }
 
-    /// Forget the pending entries that all clients have confirmed.
     fn forget_confirmed(&mut self) {
         // A client need not confirm its own commands. They count as confirmed as soon as all earlier entries are.
         for lease in self.leases.values_mut() {
@@ -137,7 +121,6 @@ impl Clients {
         }
     }
 
-    /// Whether any client has a lease.
     pub(crate) fn any_has_lease(&self, now: Instant) -> bool {
         self.count(now) > 0
     }
@@ -146,7 +129,6 @@ impl Clients {
         self.leases.values().filter(|lease| lease.until > now).count()
     }
 
-    /// Whether this is the session of a client with a lease.
     pub fn has_session(&self, session: SessionId) -> bool {
         self.leases.values().any(|lease| lease.session() == Some(session))
     }
@@ -160,22 +142,20 @@ impl Clients {
         far.max_by_key(|client| client.delay)
     }
 
-    /// When the last of the leases ends.
     pub fn last_end(&self) -> Option<Instant> {
         self.leases.values().map(|lease| lease.until).max()
     }
 
-    /// The index up to which all clients with a lease have confirmed the entries. `None`: no pending entry waits for a
-    /// confirmation, so the clients do not limit what this node has heard.
+    /// The index up to which all clients with a lease have confirmed the entries. `None`: no entry waits for a
+    /// confirmation.
     pub fn heard(&self, now: Instant) -> Option<u64> {
         let leases = self.leases.values().filter(|lease| lease.until > now);
         let first_unconfirmed = leases.filter_map(|lease| pending_after(&self.pending, lease.dropped).next());
-        // Each of these clients has confirmed everything before its first unconfirmed entry. The slowest one counts.
         first_unconfirmed.map(|entry| entry.index.saturating_sub(1)).min()
     }
 
-    /// Record that the client has dropped what the entries up to `dropped` touch. That counts only as far as the
-    /// client was asked to drop, because a truncation of the log may have given later indexes to other entries.
+    /// A confirmation counts only as far as the client was asked to drop, because a truncation of the log may have
+    /// given later indexes to other entries.
     pub(crate) fn confirm_dropped(&mut self, client: u64, dropped: u64, now: Instant) {
         self.remove_ended(now);
         if let Some(lease) = self.leases.get_mut(&client) {
@@ -203,10 +183,9 @@ impl Clients {
             return drop_everything(received);
         };
         lease.until = lease.until.max(until);
-        // The response covers all pending entries. If there are none, it covers what the client has confirmed already.
         lease.sent = self.pending.back().map_or(0, |entry| entry.index).max(lease.dropped);
-        // The client's own commands are left out. For its own write, a client drops only the written range. But a
-        // response can name only the whole inode, which would make the client drop all cached contents of the file.
+        // For its own write, a client drops only the written range. A response could name only the whole inode, which
+        // would make the client drop all cached contents of the file.
         let of_others = pending_after(&self.pending, lease.dropped).filter(|entry| !lease.is_own(entry));
         let invalidation = drop_touched(of_others, lease.sent);
         lease.responded = now;
@@ -239,12 +218,10 @@ impl Clients {
     }
 }
 
-/// Tells a client to drop its whole cache, which covers the entries up to `through`.
 pub(super) fn drop_everything(through: u64) -> Invalidation {
     Invalidation { through, objects: None }
 }
 
-/// Tells a client to drop what these entries touch, or everything if that cannot be listed.
 fn drop_touched<'a>(entries: impl Iterator<Item = &'a Touched>, through: u64) -> Invalidation {
     let mut objects = Vec::new();
     for entry in entries {
@@ -259,7 +236,6 @@ fn drop_touched<'a>(entries: impl Iterator<Item = &'a Touched>, through: u64) ->
     Invalidation { through, objects: Some(objects) }
 }
 
-/// The pending entries after `index`.
 fn pending_after(pending: &VecDeque<Touched>, index: u64) -> impl Iterator<Item = &Touched> {
     pending.range(pending.partition_point(|entry| entry.index <= index)..)
 }

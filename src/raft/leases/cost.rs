@@ -1,13 +1,13 @@
 //! What this node's lease costs the other machines, so that a far node returns a lease that nobody uses.
 //!
-//! Each change waits until all holders of a [lease](super) have heard it. For example, nodes 1 and 2 are a majority,
-//! and commit a change within 1 ms. If node 3 has a lease, and is 80 ms away, the change takes 80 ms longer.
+//! For example, nodes 1 and 2 are a majority, and commit a change within 1 ms. If node 3 has a lease, and is 80 ms
+//! away, the change takes 80 ms longer.
 //!
-//! The leader knows the distances, and names this *delay* with each lease. The follower adds the delay to a total for
-//! each change that it receives. It returns the lease when the total has grown too much since the last read. Its
-//! clients get the total with each renewal, and apply the same rule to their own leases.
+//! The leader names this *delay* with each lease. The follower adds the delay to a total for each change that it
+//! receives. It returns the lease when the total has grown too much since the last read. Its clients get the total with
+//! each renewal, and apply the same rule to their own leases.
 //!
-//! Within one site, the delay is zero, and nothing here has an effect. Returning a lease is always safe.
+//! Within one site, the delay is zero. Returning a lease is always safe.
 
 use crate::base::types::Entry;
 use keelfs_base::timing::{NEAR_TIME, UNUSED_LEASE_COST_MAX};
@@ -35,14 +35,12 @@ pub struct FarClient {
     pub session: Option<SessionId>,
 }
 
-/// Whether a lease is a lasting cost, after it has delayed so many changes by `delay` each.
 pub(super) fn is_lasting(delay: Duration, changes: u32) -> bool {
     delay > NEAR_TIME && delay.saturating_mul(changes) >= LASTING_COST_MIN
 }
 
 #[derive(Default)]
 pub(super) struct Cost {
-    /// How much longer each change takes while this node has a lease.
     pub(super) delay: Duration,
     /// The sum of the delays since the start of this process.
     pub(super) total: Duration,
@@ -62,13 +60,11 @@ impl Cost {
         }
     }
 
-    /// Forget what an earlier lease has cost.
     pub(super) fn begin_lease(&mut self) {
         self.record_use();
         self.changes_of_others = 0;
     }
 
-    /// The delay of each change, if the present lease is a lasting cost.
     pub(super) fn lasting_delay(&self) -> Option<Duration> {
         is_lasting(self.delay, self.changes_of_others).then_some(self.delay)
     }
@@ -77,7 +73,6 @@ impl Cost {
         self.total_at_last_use = self.total;
     }
 
-    /// Whether the lease has cost too much since its last use.
     pub(super) fn is_too_high(&self) -> bool {
         self.total - self.total_at_last_use >= UNUSED_LEASE_COST_MAX
     }

@@ -1,13 +1,7 @@
 //! Giving leases: the leader gives them to nodes, and each node gives them to its clients.
 //!
-//! A [lease](super) lets its holder answer reads from memory. In return, the holder must drop the cached answers that
-//! each new log entry *touches* (may outdate), and confirm that. The holder has then *heard* the entry. A change
-//! becomes visible only when each holder has heard its entry, or has lost its lease.
-//!
-//! No lease may outlast the right of its giver to answer reads. So a node's lease ends within the leader's
-//! [*trust*](super::trust), the time in which no other leader can be elected. A client's lease ends within the lease or
-//! the trust of its node. For example, if a follower's lease has 200 ms left, its client gets a lease of 200 ms instead
-//! of the full [`LEASE_TIME`].
+//! No lease may outlast the right of its giver to answer reads. So a node's lease ends within the leader's trust, and a
+//! client's lease ends within the lease or the trust of its node.
 
 use super::Leases;
 use super::clients::{RequestId, drop_everything};
@@ -22,7 +16,6 @@ use keelfs_protocol::Invalidation;
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
 
-/// What becomes of a client's request for a lease.
 enum Renewal {
     /// The client must drop what `invalidation` names, and may then cache answers until `until`.
     Granted {
@@ -30,7 +23,6 @@ enum Renewal {
         until: Instant,
     },
     Refused,
-    /// The renewal is not due, and either this node has no lease yet, or the client has nothing to drop.
     NotYet,
 }
 
@@ -41,8 +33,7 @@ impl Leases {
         let promise = self.trust.promise();
         let leaseholder = LeaseholderId { node, run: request.run };
         let answer = self.table.lock().lease(leaseholder, request, promise, arrived);
-        // Committed entries may have waited for this report, or for the end of this lease. Wake the task that tells the
-        // holders how far they may apply, and the tasks that wait to apply entries here.
+        // Committed entries may have waited for this report, or for the end of this lease.
         self.announcement_wanted.notify_one();
         self.wake_waiters();
         answer
@@ -79,7 +70,6 @@ impl Leases {
         }
     }
 
-    /// Renew a client's lease if the time `due` has come, or the client has something to drop.
     fn try_renew(&self, client: u64, due: Instant) -> Renewal {
         let now = Instant::now();
         let is_due = now >= due;
@@ -88,7 +78,6 @@ impl Leases {
         if table.is_stopping {
             return Renewal::Refused;
         }
-        // A client's lease must lie within that of this node. If this node has none, the client waits until `due`.
         let Some(own_end) = own_end else {
             return if is_due { Renewal::Refused } else { Renewal::NotYet };
         };
@@ -96,27 +85,24 @@ impl Leases {
             return Renewal::NotYet;
         }
         let until = own_end.min(now + LEASE_TIME);
-        // A client with a new lease drops everything, so it counts as having heard all entries so far.
         let log_end = table.received();
         Renewal::Granted { invalidation: table.clients.extend(client, log_end, until, now), until }
     }
 
-    /// Record the client's session, so that the client need not be told about its own commands. From the command
-    /// `first` on, the client itself drops what they touch (the rule "own changes" of the [parent module](super)). The
-    /// record ends with the client's present lease.
+    /// From the command `first` on, the client is not told about its own commands (the rule "own changes" of the
+    /// [parent module](super)). That ends with the client's present lease.
     pub fn name_session(&self, client: u64, session: SessionId, first: Sequence) {
         self.table.lock().clients.name_session(client, RequestId { session, sequence: first });
     }
 
     /// Make this node get or keep a lease. Returns until when it may answer reads by itself. `None`: it may not now.
     fn request_own_lease(&self) -> Option<Instant> {
-        // `own_end` alone is not enough. The monotonic clock stands still while the machine is suspended, so an ended
-        // lease may still look valid. `request_permit` notices a suspension.
+        // `own_end` alone would not notice a suspension of the machine.
         let may_answer = self.request_permit().is_some();
         if may_answer { self.own_end() } else { None }
     }
 
-    /// When this node's trust as the leader ends, or else its lease. `None`: it has neither.
+    /// When this node's trust as the leader ends, or else its lease.
     fn own_end(&self) -> Option<Instant> {
         let end = match self.trust.promise() {
             Some(promise) => promise.until,
@@ -127,7 +113,6 @@ impl Leases {
 }
 
 impl LeaseTable {
-    /// See [`Leases::lease`]. Without the `promise` of a trusted leader, no lease is given.
     fn lease(
         &mut self,
         leaseholder: LeaseholderId,
@@ -145,15 +130,13 @@ impl LeaseTable {
         let heard = if promise.id.term == request.term { request.heard } else { 0 };
         let log_end = self.received();
         if self.is_stopping {
-            // Extend no lease, but record what the holder has heard: committed entries may be waiting for that.
+            // Extend no lease, but record what the node has heard: committed entries may be waiting for that.
             self.leaseholders.renew(leaseholder, heard, log_end, arrived, arrived);
             return no_lease;
         }
         let wanted_end = promise.until.min(arrived + LEASE_TIME);
         let until = self.leaseholders.renew(leaseholder, heard, log_end, wanted_end, arrived);
         let micros = until.saturating_duration_since(arrived).as_micros() as u64;
-        // Entries up to `log_end` may have become visible without waiting for a new holder. So such a holder must apply
-        // them before it answers anything.
         LeaseAnswer { term: promise.id.term, first: log_end, micros }
     }
 }

@@ -1,12 +1,8 @@
 //! The nodes to which this leader has given a lease.
 //!
-//! A node with a lease, a *holder*, answers reads by itself. So a committed entry must stay invisible until each holder
-//! has *heard* it, or has no lease any more. A holder has heard an entry when it has reported that neither it nor its
-//! clients still use the answers that the entry outdates. For example, entry 42 is committed, and node 3 has reported
-//! only entry 41. Entry 42 then waits for node 3, which is *late*.
-//!
-//! A node that cannot keep up must not delay changes for long. So its lease is not extended while it stays late, and
-//! after that lease has ended, the node gets no new one until it has caught up.
+//! A leaseholder is *late* while a committed entry waits for it. A node that cannot keep up must not delay changes for
+//! long. So its lease is not extended while it stays late, and after that lease has ended, the node gets no new one
+//! until it has caught up.
 
 use keelfs_net::NodeId;
 use std::collections::BTreeMap;
@@ -16,45 +12,39 @@ use std::time::{Duration, Instant};
 /// leader, but which receives no entries, would keep its lease and block every change.
 const HEARING_TIME: Duration = Duration::from_millis(100);
 
-/// One run, or start, of a node. A restarted node is a new holder, because it has forgotten which answers its clients
-/// cache. The lease of its previous run may last for a while beside the new one.
+/// A restarted node is a new leaseholder, because it has forgotten which answers its clients cache. The lease of its
+/// previous run may last for a while beside the new one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaseholderId {
     pub node: NodeId,
     pub run: u64,
 }
 
-/// The leases that this node has given to other nodes.
 #[derive(Default)]
 pub struct Leaseholders {
     leaseholders: BTreeMap<LeaseholderId, Leaseholder>,
     /// The nodes whose lease has ended while they were late, each with the entry that it must hear before it gets a new
-    /// lease. Otherwise a node that cannot keep up would delay changes for one lease after another.
+    /// lease.
     behind: BTreeMap<NodeId, u64>,
 }
 
 struct Leaseholder {
-    /// The last entry that the holder has heard.
     heard: u64,
     until: Instant,
-    /// Since when a committed entry waits for the holder.
     late_since: Option<Instant>,
 }
 
 impl Leaseholders {
-    /// Give a node a lease until `until`, or extend its lease. A node that cannot keep up gets neither. Returns the end
-    /// of the node's lease, which is `now` if it has none.
+    /// Give a node a lease until `until`, or extend its lease. Returns the end of the node's lease, which is `now` if
+    /// it has none.
     ///
-    /// `heard` is the last entry that the node has heard, and `log_end` is the last entry of the leader's log. A new
-    /// holder answers nothing before it has applied `log_end`, so it needs to hear only later entries.
+    /// A new leaseholder answers nothing before it has applied `log_end`, the last entry of the leader's log. So it
+    /// needs to hear only later entries.
     pub fn renew(&mut self, id: LeaseholderId, heard: u64, log_end: u64, until: Instant, now: Instant) -> Instant {
         self.remove_ended(log_end, now);
 
-        // A node in `behind` is refused until it has heard the entry that is noted there. Each refusal notes the
-        // present end of the log, so the node must catch up between two of its requests.
-        //
-        // `behind` is by node, not by run. If the asking run has a lease, the note is about another run of the node,
-        // and so is ignored.
+        // Each refusal notes the present end of the log, so the node must catch up between two of its requests. If the
+        // asking run has a lease, the note is about another run of the node, and so is ignored.
         let must_hear = self.behind.remove(&id.node);
         let is_still_behind = must_hear.is_some_and(|must_hear| heard < must_hear);
         let has_lease = self.leaseholders.contains_key(&id);
@@ -73,7 +63,6 @@ impl Leaseholders {
         leaseholder.until
     }
 
-    /// Remove the leases that have ended. A holder that was late must hear the entry `log_end` to get a new one.
     fn remove_ended(&mut self, log_end: u64, now: Instant) {
         for (id, leaseholder) in self.leaseholders.extract_if(.., |_, leaseholder| leaseholder.until <= now) {
             if leaseholder.late_since.is_some() {
@@ -82,7 +71,6 @@ impl Leaseholders {
         }
     }
 
-    /// Record that the holder has heard the entries up to `heard`. Its lease stays as it is.
     pub(crate) fn record_heard(&mut self, id: LeaseholderId, heard: u64) {
         if let Some(leaseholder) = self.leaseholders.get_mut(&id) {
             leaseholder.heard = leaseholder.heard.max(heard);
@@ -93,8 +81,8 @@ impl Leaseholders {
         self.leaseholders.remove(&id);
     }
 
-    /// The last entry up to `committed` that all holders have heard. As a side effect, the holders that have not heard
-    /// `committed` are marked as late, and the others as not late.
+    /// The last entry up to `committed` that all leaseholders have heard. As a side effect, this updates which of them
+    /// are late.
     pub(crate) fn heard_by_all(&mut self, committed: u64, now: Instant) -> u64 {
         let mut heard = committed;
         for leaseholder in self.leaseholders.values_mut().filter(|leaseholder| leaseholder.until > now) {
@@ -108,12 +96,10 @@ impl Leaseholders {
         heard
     }
 
-    /// The nodes that have a lease now.
     pub fn nodes(&self, now: Instant) -> impl Iterator<Item = NodeId> + '_ {
         self.leaseholders.iter().filter(move |(_, leaseholder)| leaseholder.until > now).map(|(id, _)| id.node)
     }
 
-    /// The ends of the leases that have not ended yet.
     pub fn ends(&self, now: Instant) -> impl Iterator<Item = Instant> + '_ {
         self.leaseholders.values().map(|leaseholder| leaseholder.until).filter(move |until| *until > now)
     }

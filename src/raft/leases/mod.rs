@@ -1,47 +1,38 @@
 //! Leases: nodes and mounts answer reads by themselves, and every answer is still linearizable.
 //!
-//! Without a lease, each read costs a round trip to the leader. With one, a node answers from its state, and a mount
-//! from its cache. One invariant keeps that correct: *a change becomes visible only after everyone who may answer from
-//! memory has heard of it.*
+//! Without a lease, each read costs a round trip to the leader. With a *lease*, a node answers from its state, and a
+//! mount from its cache. Such a node or mount is a *leaseholder*. One invariant keeps that correct: *a change becomes
+//! visible only after every leaseholder has heard of it.*
 //!
 //! For example, a mount on node 2 has cached the size of a file, and entry 42 appends to that file:
 //!
 //! 1. Node 2 receives entry 42, and tells its mount to drop the file from the cache.
-//! 2. The mount confirms that. Node 2 has now *heard* the entry, and reports this to the leader. From now on, node 2
+//! 2. The mount confirms that. Node 2 has now *heard* the entry, and *reports* this to the leader. From now on, node 2
 //!    answers nothing about the file before it has applied entry 42.
-//! 3. When the entry is committed and all holders of a lease have heard it, the leader *announces* it: the leader
-//!    applies the entry, and lets the followers apply it.
+//! 3. When the entry is committed and all leaseholders have heard it, the leader *announces* it: the leader applies the
+//!    entry, and lets the followers apply it.
 //!
 //! The rules in full:
 //!
-//! * **Trust.** A leader is *trusted* while nobody else can be elected. All leases end within this time ([`trust`]).
+//! * **Trust.** All leases end while the leader is trusted ([`trust`]).
 //! * **Node lease.** A node with readers has a lease from the leader. Before its first answer, the node must apply the
 //!   last entry that the leader had when the lease began.
-//! * **Hearing.** An entry *touches* the answers that it may outdate. A node with a lease *reports* each entry to the
-//!   leader, once the node's clients have dropped those answers. The entry need not be durable yet.
-//! * **Announcing.** A committed entry is applied and shown only when every holder has heard it. A holder whose lease
-//!   has ended no longer counts ([`leaseholders`]).
-//! * **Local answers.** A node with a lease answers from its state. An entry that the node has heard may be visible
-//!   elsewhere already. So an answer that such an entry touches waits until the node has applied it ([`touches`]).
+//! * **Hearing.** A node with a lease reports each entry to the leader, once the node's clients have dropped the
+//!   answers that the entry touches. The entry need not be durable yet.
+//! * **Announcing.** A committed entry is applied and shown only when every leaseholder has heard it. An ended lease no
+//!   longer counts ([`leaseholders`]).
+//! * **Local answers.** An entry that a node has heard may be visible elsewhere already. So an answer that such an
+//!   entry touches waits until the node has applied it ([`touches`]).
 //! * **Client lease.** A client with a lease may cache its node's answers until it is told to drop them ([`clients`]).
 //!   The client's lease lies within that of its node.
 //! * **Own changes.** A client is not told about its own commands. It caches nothing that they touch until it has their
 //!   replies, and may then cache what these say. If it cannot tell whether a command was executed, it ends its lease.
 //!
-//! A holder that dies delays changes once, for the rest of its lease. An orderly stop returns the lease.
+//! A leaseholder that dies delays changes once, for the rest of its lease. An orderly stop returns the lease.
 //!
 //! Clocks need not agree on the time. Only their rates matter, with a margin of 10 %. But the monotonic clock stands
-//! still while a machine is suspended, so after a suspension, a lease that has ended would still seem valid to its
-//! holder. A machine therefore watches for suspensions, and treats its leases as ended after one.
-//!
-//! Each of these files adds the methods for one job to [`Leases`]. They share one [`table`]:
-//!
-//! * [`entries`] follows the log, and finds out what each entry touches.
-//! * [`announcing`] decides which committed entries may be applied.
-//! * [`reads`] answers from this node's state.
-//! * [`granting`] gives leases to nodes and clients, and [`ending`] waits for the end of these leases.
-//! * [`cost`] tells a far node when to return a lease that it does not use.
-//! * [`tasks`] sends the requests for a lease, the reports and the announcements.
+//! still while a machine is suspended, so an ended lease would still seem valid afterwards. A machine therefore watches
+//! for suspensions, and treats its leases as ended after one.
 //!
 //! `tests/models/leases.rs` searches a model of these rules for a stale read. Each `Bug::…` in this folder is a
 //! deliberate bug that breaks one rule. Only tests enable these bugs, to show that they find the stale read.
@@ -111,7 +102,6 @@ impl Leases {
         }
     }
 
-    /// The nodes and the clients that have a lease of this node now.
     pub fn leaseholders(&self) -> LeaseCounts {
         let table = self.table.lock();
         let now = Instant::now();
@@ -131,9 +121,8 @@ impl Leases {
         FarReaders { node_delay: table.cost.lasting_delay().filter(|_| has_lease), client: table.clients.farthest(now) }
     }
 
-    /// Wake the tasks that wait for a change of the table.
     fn wake_waiters(&self) {
-        // `send` does nothing if nobody waits, as on most followers, and its error means only that.
+        // An error means only that nobody waits, as on most followers.
         let _ = self.changed.send(());
     }
 }

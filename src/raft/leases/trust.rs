@@ -32,21 +32,19 @@ use openraft::{Instant as _, RaftMetrics};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// Tells whether this node is a trusted leader, and keeps it from voting while it or another leader may be trusted.
 pub struct Trust {
     voter_lease: Duration,
     metrics: SharedMetrics,
     obligations: Mutex<Obligations>,
-    /// Notices when the machine has slept. The monotonic clock does not count that time.
     awake: Awake,
 }
 
 /// What binds this node: its promises as a leader, and its voter lease as a follower.
 #[derive(Default)]
 struct Obligations {
-    /// This node neither votes nor campaigns before this time.
+    /// This applies to campaigning too.
     no_vote_before: Option<Instant>,
-    /// This node's id and the term in which it gives no more promises, because it prepares to hand over.
+    /// The term in which this node gives no more promises, because it prepares to hand over.
     stopped_promising: Option<LeaderId>,
     /// The last leader, this node or another, that has ended its promises and transferred leadership.
     handed_over: Option<LeaderId>,
@@ -62,10 +60,8 @@ pub struct Promise {
 }
 
 impl Trust {
-    /// `vote_delay` is how long this node neither votes nor campaigns from now on: one voter lease after a restart, and
-    /// `None` if the node has never voted.
+    /// `vote_delay` is one voter lease after a restart, and `None` if the node has never voted.
     pub fn new(voter_lease: Duration, vote_delay: Option<Duration>, metrics: SharedMetrics) -> Trust {
-        // A deliberate bug that the tests must find: a restarted voter votes at once.
         let vote_delay = vote_delay.filter(|_| !bugs::is_enabled(Bug::VoteAfterRestart));
         let no_vote_before = vote_delay.map(|time| Instant::now() + time);
         let obligations = Mutex::new(Obligations { no_vote_before, ..Obligations::default() });
@@ -90,7 +86,6 @@ impl Trust {
         Some(Promise { id, until })
     }
 
-    /// Whether the machine has not slept since this time.
     pub fn is_awake_since(&self, start: Instant) -> bool {
         self.awake.since(start)
     }
@@ -107,8 +102,8 @@ impl Trust {
         no_vote_before.is_none_or(|until| Instant::now() >= until)
     }
 
-    /// Renew the voter lease, because a request of this leader has arrived. Must be called before openraft responds,
-    /// because the leader relies on the voter lease as soon as it has the response.
+    /// Must be called before openraft responds to a request of this leader, because the leader relies on the voter
+    /// lease as soon as it has the response.
     pub fn renew_voter_lease(&self, leader: LeaderId) {
         // The request of a former leader is ignored: openraft rejects it, so it must not delay an election.
         if leader >= self.metrics.read(|metrics| metrics.vote.leader_id) {
@@ -118,7 +113,6 @@ impl Trust {
         }
     }
 
-    /// The newest leader that has sent this node a request, and when its last one arrived.
     pub fn last_request(&self) -> Option<(LeaderId, Instant)> {
         self.obligations.lock().last_request
     }
@@ -130,12 +124,10 @@ impl Trust {
     pub async fn wait_for_own_vote(&self) {
         let until = {
             let obligations = self.obligations.lock();
-            // The voter lease counts from the leader's last request, and is void if that leader has handed over.
             let last_request = obligations.last_request.filter(|(leader, _)| obligations.handed_over != Some(*leader));
             let voter_lease_end = last_request.map(|(_, arrived)| arrived + self.voter_lease);
             obligations.no_vote_before.max(voter_lease_end)
         };
-        // `SoleVoterAtOnce` is a deliberate bug that the tests must find: a sole voter does not wait.
         if let Some(until) = until
             && until > Instant::now()
             && !bugs::is_enabled(Bug::SoleVoterAtOnce)
@@ -144,7 +136,7 @@ impl Trust {
         }
     }
 
-    /// Give no more promises in this term, because this node is about to hand over. `leader` is its own id and term.
+    /// `leader` is this node's own id and term.
     pub fn stop_promising(&self, leader: LeaderId) {
         self.obligations.lock().stopped_promising = Some(leader);
     }
@@ -180,8 +172,7 @@ fn last_acknowledged_round(metrics: &RaftMetrics<Types>) -> Option<(LeaderId, In
     // The result is `now` minus the age of the round. `now` is read first, so that a delay between the two reads makes
     // the result earlier, which shortens the trust, and never later.
     let now = Instant::now();
-    // A sole voter is a majority at every moment. `TrustWithoutMajority` is a deliberate bug that the tests must find:
-    // every leader behaves like a sole voter.
+    // A sole voter is a majority at every moment.
     let is_only_voter = metrics.membership_config.voter_ids().all(|node| node == metrics.id);
     if is_only_voter || bugs::is_enabled(Bug::TrustWithoutMajority) {
         return Some((id, now));

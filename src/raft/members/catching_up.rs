@@ -1,10 +1,7 @@
 //! The progress of members that are catching up: how much data they lack, and how long they will need for it.
 //!
-//! The numbers come from two sources:
-//!
-//! * A node that installs a Raft snapshot knows how many bytes of *bodies*, the file data, it must still fetch
-//!   ([`Copying`]).
-//! * The leader knows how many bytes of entries each follower lacks ([`CatchingUp::record_lags`]).
+//! A node that installs a Raft snapshot knows how many bytes of bodies it must still fetch. The leader knows how many
+//! bytes of entries each follower lacks.
 
 use keelfs_net::NodeId;
 use parking_lot::Mutex;
@@ -14,11 +11,9 @@ use std::time::Instant;
 
 /// A member begins to count as catching up when it lacks so many bytes of committed entries.
 pub const BEHIND_BYTES: u64 = 16 << 20;
-/// A member has caught up when it lacks fewer bytes than this. Between this limit and [`BEHIND_BYTES`], a member that
-/// was catching up still counts as such, and another member does not begin to.
+/// A member has caught up when it lacks fewer bytes than this.
 pub const CLOSE_BYTES: u64 = 4 << 20;
 
-/// The progress of one member that is catching up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct CatchUp {
     /// The most bytes that the member has lacked since it began to catch up.
@@ -28,7 +23,6 @@ pub struct CatchUp {
     pub remaining_seconds: Option<u64>,
 }
 
-/// The members that are catching up, as far as this node knows.
 #[derive(Default)]
 pub struct CatchingUp {
     backlogs: Mutex<BTreeMap<NodeId, Backlog>>,
@@ -54,18 +48,16 @@ impl CatchingUp {
         self.backlogs.lock().iter().map(|(node, backlog)| (*node, backlog.report())).collect()
     }
 
-    /// Begin to record the progress of this node, whose id is `own`, while it fetches the bodies of a Raft snapshot.
     pub fn begin_copy(&self, own: NodeId) -> Copying<'_> {
         Copying { catching_up: self, own }
     }
 
     /// As the leader, record how many bytes each other member lacks.
     pub fn record_lags(&self, own: NodeId, lags: &BTreeMap<NodeId, u64>) {
-        // Forget the members that have caught up, or are not in `lags`. This node's own backlog belongs to `Copying`.
+        // This node's own backlog belongs to `Copying`.
         let still_lags = |node: &NodeId| lags.get(node).is_some_and(|bytes| *bytes >= CLOSE_BYTES);
         self.backlogs.lock().retain(|node, _| *node == own || still_lags(node));
 
-        // Add the members that are far behind, and update those that are catching up already.
         for (node, bytes) in lags {
             if *bytes >= BEHIND_BYTES || self.backlogs.lock().contains_key(node) {
                 self.set_remaining(*node, *bytes);
@@ -73,7 +65,7 @@ impl CatchingUp {
         }
     }
 
-    /// Record what a member lacks now. If that is more than ever before, the estimate starts again.
+    /// If the member lacks more than ever before, the estimate starts again.
     fn set_remaining(&self, node: NodeId, remaining: u64) {
         let mut backlogs = self.backlogs.lock();
         match backlogs.get_mut(&node) {

@@ -19,9 +19,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How often a working link is probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a failing link is probed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one probe may take, also beside a download on a slow link.
 const PROBE_TIME: Duration = Duration::from_secs(4);
@@ -30,7 +28,6 @@ const DOWN_TIME_MIN: Duration = Duration::from_secs(1);
 /// Fills a packet of the usual MTU, 1,500 bytes.
 const PADDING: &[u8] = &[0; 1500];
 
-/// The results of this node's probes, for each other member.
 #[derive(Default)]
 pub struct Connectivity(Mutex<BTreeMap<NodeId, LinkHealth>>);
 
@@ -54,7 +51,6 @@ impl Connectivity {
         self.0.lock().iter().map(|(node, health)| (*node, down_time(*node, *health))).collect()
     }
 
-    /// Probe the links from the node `own` to all other members, forever.
     pub async fn run(&self, peers: &Peers, admission: &AdmissionControl, own: NodeId) {
         loop {
             let membership = admission.newest_membership();
@@ -70,7 +66,7 @@ impl Connectivity {
         }
     }
 
-    /// Whether the link should be probed now. A new link counts as failing until a probe has succeeded.
+    /// A new link counts as failing until a probe has succeeded.
     fn is_due(&self, node: NodeId) -> bool {
         match self.0.lock().entry(node).or_insert(LinkHealth::Fails { since: Instant::now() }) {
             LinkHealth::Works { probed } => probed.elapsed() >= PROBE_INTERVAL,
@@ -90,7 +86,6 @@ impl Connectivity {
     }
 }
 
-/// Whether a large message reaches the member, which has this address in the membership.
 async fn probe(peers: &Peers, node: NodeId, address: &str) -> bool {
     let Some(address) = peers.address(node, address) else { return false };
     // Nodes of earlier releases answer this kind too, and ignore its body.

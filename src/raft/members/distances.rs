@@ -1,10 +1,7 @@
 //! How far the other members are from the leader, which measures the round trip of each heartbeat.
 //!
-//! For example, nodes 1 and 2 stand side by side, and node 3 is a rented server, 80 ms away. While node 1 or 2 leads,
-//! these two are a majority, and a change need not wait for node 3. So node 1 should hand over to node 2, and node 3
-//! should not keep a [lease](crate::leases) that it does not use, because each change waits for all holders of a lease.
-//!
-//! Distances only guide such choices. Safety depends on none of them.
+//! Distances guide the choice of a successor, and tell what a [lease](crate::leases) costs. Safety depends on none of
+//! them.
 
 use super::voters::Voters;
 use keelfs_base::round_trip::RoundTrips;
@@ -24,7 +21,7 @@ impl Distances {
         self.0.lock().entry(node).or_default().record(round_trip);
     }
 
-    /// The round trip to another member. `None`: it has answered no heartbeat of this process.
+    /// `None`: the member has answered no heartbeat of this process.
     pub fn round_trip(&self, node: NodeId) -> Option<Duration> {
         self.0.lock().get(&node)?.shortest()
     }

@@ -1,9 +1,8 @@
 //! Lets a new leader count the *downtime*, the time without a leader, so that files still expire on time.
 //!
 //! For example, a file is to expire in ten minutes, and the power fails for an hour. The file should expire when the
-//! cluster starts again, and not ten minutes later. But only leaders advance [cluster time](crate::base::clock). A new
-//! leader knows only the *stamp* of the last entry: the cluster time at which that entry was proposed. The time since
-//! then would be lost. An idle cluster has the same problem when its leader fails, because its last entry may be old.
+//! cluster starts again, and not ten minutes later. But a new leader knows only the stamp of the last entry. An idle
+//! cluster has the same problem when its leader fails, because its last entry may be old.
 //!
 //! So the nodes measure the time since the last entry:
 //!
@@ -11,8 +10,7 @@
 //!    disk as its *record*, for use after a restart.
 //! 2. The stamp plus the time since then is the node's *estimate* of the present cluster time.
 //! 3. Before a new leader stamps its first entry, it asks the voters for their estimates. It continues from the latest
-//!    time that a majority confirms: of the estimates 10, 20 and 30, that is 20. So nothing expires early unless a
-//!    majority of the clocks is wrong.
+//!    time that a majority confirms. So nothing expires early unless a majority of the clocks is wrong.
 //!
 //! A leader does not ask if it has itself seen a stamp within [`DOWNTIME_MIN`]. That was only a failover, which loses
 //! little time.
@@ -31,7 +29,6 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How often the last stamp is recorded.
 const RECORD_EVERY: Duration = Duration::from_secs(1);
 /// After a reboot, the wall clock is set from a hardware clock that counts whole seconds, so it may be off by this
 /// much. This much is subtracted from a downtime, so that no file expires early.
@@ -39,7 +36,6 @@ const WALL_CLOCK_GRAIN: Duration = Duration::from_secs(1);
 /// If the wall clock moves by so much against the monotonic clock, somebody has set it.
 const JUMP: Duration = Duration::from_millis(100);
 
-/// A cluster time, and when this node saw it.
 #[derive(Clone, Copy, Debug)]
 struct SeenStamp {
     term: u64,
@@ -49,9 +45,9 @@ struct SeenStamp {
 
 #[derive(Clone, Copy, Debug)]
 enum SeenAt {
-    /// The stamp was seen by this process, at this time of the monotonic clock.
+    /// By this process.
     Monotonic(Instant),
-    /// The stamp was seen by an earlier process, at this time since 1970.
+    /// By an earlier process, at this time since 1970.
     Wall(Duration),
 }
 
@@ -66,7 +62,7 @@ impl SeenStamp {
     }
 }
 
-/// The content of the file `log/clock`: the last stamp that this node has seen.
+/// The content of the file `log/clock`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ClockRecord {
     term: u64,
@@ -75,7 +71,6 @@ struct ClockRecord {
     wall: Duration,
 }
 
-/// How a new record must be written to disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WriteMode {
     /// A power failure may undo the write, and leave the previous record. That does no harm: `cluster` and `wall` have
@@ -95,7 +90,7 @@ struct SavedRecord {
 }
 
 impl SavedRecord {
-    /// How to replace this record with `new`. `None`: nothing has changed that is worth a write.
+    /// `None`: nothing has changed that is worth a write.
     fn write_needed_for(&self, new: &SavedRecord) -> Option<WriteMode> {
         let was_clock_set = self.clock_offset.abs_diff(new.clock_offset) >= JUMP;
         let is_new_term = self.record.term != new.record.term;
@@ -108,7 +103,6 @@ impl SavedRecord {
     }
 }
 
-/// Remembers the last stamp that this node has seen, so that it can tell a new leader how much time has passed since.
 pub struct Downtime {
     log: Log,
     published: Arc<Published>,
@@ -139,7 +133,6 @@ impl Downtime {
         }
     }
 
-    /// Record the last stamp from time to time.
     pub async fn run(&self, metrics: &SharedMetrics) -> ! {
         loop {
             until_next(RECORD_EVERY).await;
@@ -156,8 +149,7 @@ impl Downtime {
         }
     }
 
-    /// Remember the last applied stamp, if it is of the current term `term`, and was not merely replayed at the start.
-    /// Returns what must be written to disk. `None`: there is nothing new to write.
+    /// Returns what must be written to disk, if anything.
     fn remember_last_stamp(&self, term: u64) -> Option<(ClockRecord, WriteMode)> {
         let stamp =
             self.published.last_stamp().filter(|stamp| stamp.term == term && stamp.index > self.last_at_start)?;
@@ -170,7 +162,6 @@ impl Downtime {
         let mut saved = self.saved.lock();
         let mode = match *saved {
             Some(previous) => previous.write_needed_for(&new)?,
-            // Before the first write of this process, there is nothing to compare with.
             None => WriteMode::Durable,
         };
         *saved = Some(new);
@@ -202,7 +193,6 @@ fn since_1970() -> Duration {
     Duration::new(wall.seconds.max(0) as u64, wall.nanos)
 }
 
-/// The cluster time that is recorded.
 #[cfg(test)]
 pub fn recorded_time(log: &Log) -> Option<ClusterTime> {
     payload::decode_formatted::<ClockRecord>("clock", &log.read_clock_file()?).ok().map(|record| record.cluster)

@@ -23,7 +23,6 @@ pub fn responding(metrics: &RaftMetrics<Types>, within: Duration) -> BTreeSet<No
 
 /// How long ago each other member last responded. Members that have never responded are left out.
 pub fn silences(metrics: &RaftMetrics<Types>) -> impl Iterator<Item = (NodeId, Duration)> + '_ {
-    // `heartbeat` is an optional map from each member to the time of its last response.
     let others = metrics.heartbeat.iter().flatten().filter(|(node, _)| **node != metrics.id);
     others.filter_map(|(node, responded_at)| Some((*node, responded_at.as_ref()?.elapsed())))
 }
@@ -48,13 +47,11 @@ pub fn lag(metrics: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
 pub fn lacking_bytes(metrics: &RaftMetrics<Types>, log: &Log, applied: LogIndex) -> BTreeMap<NodeId, u64> {
     let Some(matched_by_node) = &metrics.replication else { return BTreeMap::new() };
     let others = matched_by_node.iter().filter(|(node, _)| **node != metrics.id);
-    // `bytes_since` counts to the end of the log, so the bytes of the entries that are not applied are subtracted.
     let applied_bytes_after = |index| log.bytes_since(index).saturating_sub(log.bytes_since(applied.0));
     others.map(|(node, matched)| (*node, applied_bytes_after(matched.map_or(0, |id| id.index)))).collect()
 }
 
-/// The voter that should lead after this node, among those that have responded within the time `within`, and fulfil the
-/// caller's condition `able`.
+/// The voter that should lead after this node, among those that are `able` and have responded within the time `within`.
 ///
 /// The successor should be up to date, because changes wait until it has all entries. Of such voters, it should be one
 /// of the nearest, so that leadership stays at this site. A voter of unknown lag or distance is the last choice.
@@ -73,8 +70,7 @@ pub fn successor(
     let smallest_lag = candidates.iter().map(lag_of).min()?;
     candidates.retain(|node| lag_of(node) <= smallest_lag.saturating_add(SMALL_LAG));
 
-    // A voter with a round trip above `NEAR_TIME` is at another site. If this site has no majority, another site may
-    // have one, so the candidates elsewhere come first.
+    // If this site has no majority, another site may have one, so the candidates elsewhere come first.
     let is_elsewhere = |node: NodeId| distances.round_trip(node).is_some_and(|time| time > NEAR_TIME);
     let has_majority_here = voters.have_majority(|node| node == metrics.id || !is_elsewhere(node));
     if !has_majority_here && candidates.iter().any(|node| is_elsewhere(*node)) {

@@ -16,7 +16,6 @@ const DUE_TIME: Duration = Duration::from_secs(5);
 pub struct RecentCommits(Mutex<VecDeque<(Instant, LogIndex)>>);
 
 impl RecentCommits {
-    /// As the leader, record that the entries up to `index` are committed at the time `now`.
     pub fn record(&self, index: LogIndex, now: Instant) {
         let mut samples = self.0.lock();
         samples.push_back((now, index));

@@ -1,12 +1,7 @@
-//! Which file data this node must keep.
+//! Which bodies this node must keep.
 //!
-//! File data is stored in the *bodies* of log entries. A *data node* keeps every body that some file still uses. A
-//! *witness* votes too, but keeps such a body only until enough data nodes have it. The *horizon* is the log index up
-//! to which that is the case (`replica::witnesses`). With the horizon at 500, a witness needs only the bodies from 501
-//! on.
-//!
-//! The replicated state says which nodes are witnesses, and where the horizon is. But a witness's own state may be too
-//! old in two cases:
+//! The replicated state says which nodes are witnesses, and where the horizon is (`replica::witnesses`). But a
+//! witness's own state may be too old in two cases:
 //!
 //! * A witness with a full disk cannot store the entry that raises the horizon, and so could never free space.
 //! * A new witness may get a Raft snapshot from before it was added, and would take itself for a data node.
@@ -17,7 +12,6 @@ use keelfs_fs::{LogIndex, State};
 use keelfs_net::NodeId;
 use parking_lot::Mutex;
 
-/// Knows the horizon, if this node is a witness.
 pub struct Retention {
     own: NodeId,
     /// The highest horizon that a leader has sent. Only witnesses get one.
@@ -38,7 +32,7 @@ impl Retention {
     /// The newest horizon that this witness knows. `None`: this node is a data node.
     pub fn horizon(&self, state: &State) -> Option<LogIndex> {
         let from_state = state.is_witness(self.own).then(|| state.horizon());
-        // `None` is less than any `Some`, so the node counts as a witness if either source says so.
+        // The node counts as a witness if either source says so.
         from_state.max(*self.from_leader.lock())
     }
 

@@ -4,8 +4,7 @@ use crate::base::types::StoredMembership;
 use keelfs_net::NodeId;
 use std::collections::BTreeSet;
 
-/// The voters of a membership. Usually they are one set. During a change of the voters, there are the old set and the
-/// new set (joint consensus), and a decision needs a majority in each of them.
+/// One set of voters, or the old and the new set during joint consensus.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Voters(Vec<BTreeSet<NodeId>>);
 
@@ -14,7 +13,7 @@ impl Voters {
         Voters(membership.membership().get_joint_config().clone())
     }
 
-    /// Whether there is no set of voters, because this node knows no membership yet.
+    /// Whether this node knows no membership yet.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -23,13 +22,12 @@ impl Voters {
         self.0.len() > 1
     }
 
-    /// The voters of all sets.
     pub fn all(&self) -> BTreeSet<NodeId> {
         self.0.iter().flatten().copied().collect()
     }
 
-    /// Whether the nodes that fulfil a condition are a majority in each set. Without any set, the result is `true`: a
-    /// caller that may know no membership yet must check [`Voters::is_empty`] first.
+    /// Without any set, the result is `true`: a caller that may know no membership yet must check [`Voters::is_empty`]
+    /// first.
     pub fn have_majority(&self, condition: impl Fn(NodeId) -> bool) -> bool {
         self.0.iter().all(|voters| voters.iter().filter(|node| condition(**node)).count() > voters.len() / 2)
     }
@@ -38,7 +36,6 @@ impl Voters {
     /// reach 20. Voters without a value do not count. `None`: no majority has a value.
     pub fn reached<T: Ord>(&self, value: impl Fn(NodeId) -> Option<T>) -> Option<T> {
         let mut reached_by_each_set = self.0.iter().map(|voters| reached_by_set(voters, &value));
-        // Every set must reach the value, so the lowest result counts.
         let mut lowest = reached_by_each_set.next().flatten()?;
         for reached in reached_by_each_set {
             lowest = lowest.min(reached?);
@@ -47,11 +44,9 @@ impl Voters {
     }
 }
 
-/// [`Voters::reached`] for one set of voters.
 fn reached_by_set<T: Ord>(voters: &BTreeSet<NodeId>, value: impl Fn(NodeId) -> Option<T>) -> Option<T> {
     let mut descending: Vec<T> = voters.iter().filter_map(|node| value(*node)).collect();
     descending.sort_unstable_by(|a, b| b.cmp(a));
-    // The values up to this position belong to the smallest majority, such as the first three of five.
     descending.into_iter().nth(voters.len() / 2)
 }
 

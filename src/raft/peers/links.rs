@@ -1,9 +1,8 @@
-//! Connections to the other nodes, which are opened when first needed and then kept. Each peer has one connection (a
-//! [`Link`]) for each [`Purpose`], so that a heartbeat, for example, does not wait behind a Raft snapshot.
+//! Connections to the other nodes, which are opened when first needed and then kept. Each peer has one [`Link`] for
+//! each [`Purpose`], so that a heartbeat, for example, does not wait behind a Raft snapshot.
 //!
 //! The address of a node comes from the membership. Before the first membership is known, it comes from the
-//! configuration. An address may contain a host name. The [`Resolver`] looks such a name up repeatedly, because its IP
-//! address may change.
+//! configuration.
 
 use super::messages;
 use crate::base::blocking::io_error;
@@ -18,18 +17,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The addresses of the other nodes, and the connections to them.
 pub struct Peers {
     own: Identity,
-    /// The addresses from the configuration.
     pub configured: BTreeMap<NodeId, NodeAddress>,
     resolver: Resolver,
     links: Mutex<BTreeMap<(NodeId, Purpose), Link>>,
-    /// Checks the other node in the handshake of each connection, and rejects one that may not take part.
     admission: Arc<dyn AdmissionCheck>,
     metrics: SharedMetrics,
-    /// When the last message of a leader arrived. The connections do not depend on this. It tells monitoring and
-    /// clients whether a leader is within reach.
+    /// When the last message of a leader arrived. This only tells monitoring and clients whether a leader is within
+    /// reach.
     leader_heard: Mutex<Option<Instant>>,
 }
 
@@ -56,26 +52,23 @@ impl Peers {
         self.addresses_of(&self.metrics.membership())
     }
 
-    /// The address of one member. `None`: the node is not a member, or its address is not known.
     pub fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
         self.address(node, &self.metrics.membership().get_node(&node)?.address)
     }
 
-    /// The known addresses of the members of the given membership.
     pub fn addresses_of(&self, membership: &StoredMembership) -> BTreeMap<NodeId, SocketAddr> {
         let members = membership.nodes();
         members.filter_map(|(node, member)| Some((*node, self.address(*node, &member.address)?))).collect()
     }
 
-    /// Resolve `in_membership`, the text that the membership gives as the address of `node`. If that text cannot be
-    /// parsed, the configured address is used. `None`: there is no address, or its name has not been resolved yet.
+    /// Resolve the address that the membership gives for `node`, or the configured one if that text cannot be parsed.
+    /// `None`: there is no address, or its name has not been resolved yet.
     pub fn address(&self, node: NodeId, in_membership: &str) -> Option<SocketAddr> {
         let parsed = in_membership.parse().ok();
         let address = parsed.as_ref().or_else(|| self.configured.get(&node))?;
         self.resolver.address(address)
     }
 
-    /// The configured nodes whose addresses are known.
     pub fn configured_addresses(&self) -> BTreeMap<NodeId, SocketAddr> {
         let configured = self.configured.iter();
         configured.filter_map(|(node, address)| Some((*node, self.resolver.address(address)?))).collect()
@@ -90,7 +83,7 @@ impl Peers {
         known.into_iter().filter(|(node, _)| Some(*node) != self.own.node).collect()
     }
 
-    /// The connection to a node for this purpose. It is replaced with a new one if the node's address has changed.
+    /// The link is replaced if the node's address has changed.
     pub fn link(&self, node: NodeId, address: SocketAddr, purpose: Purpose) -> Link {
         let mut links = self.links.lock();
         match links.get(&(node, purpose)) {
@@ -108,7 +101,7 @@ impl Peers {
         self.links.lock().retain(|(_, of_link), _| *of_link != purpose);
     }
 
-    /// Send a request of this kind, and wait at most `time` for the response. Returns the response's header and body.
+    /// Returns the response's header and body.
     pub async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         (node, address): (NodeId, SocketAddr),
@@ -116,26 +109,22 @@ impl Peers {
         request: &Q,
         time: Duration,
     ) -> io::Result<(A, Bytes)> {
-        // Requests for admission (`INTRODUCE`), for a lease, and about the bodies that witnesses may free (`COVERED`,
-        // `HORIZON`) are small, and must be answered soon. They use the control connection, where they do not wait
-        // behind large messages. All other requests share the connection for Raft snapshots.
+        // These requests are small, and must not wait behind large messages.
         let is_urgent = matches!(kind, messages::INTRODUCE | messages::LEASE | messages::COVERED | messages::HORIZON);
         let purpose = if is_urgent { Purpose::Control } else { Purpose::Snapshot };
         call(&self.link(node, address, purpose), kind, request, Bytes::new(), time).await
     }
 
-    /// Record that a message of a leader has arrived. The sender may be a former leader.
+    /// The sender may be a former leader.
     pub fn record_leader_message(&self) {
         *self.leader_heard.lock() = Some(Instant::now());
     }
 
-    /// Whether a message of a leader has arrived within this time.
     pub fn hears_leader(&self, within: Duration) -> bool {
         self.leader_heard.lock().is_some_and(|at| at.elapsed() <= within)
     }
 }
 
-/// Send a request on this connection, and wait for the header and the body of the response.
 pub async fn call<Q: Serialize, A: DeserializeOwned>(
     link: &Link,
     kind: u8,

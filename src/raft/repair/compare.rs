@@ -1,13 +1,10 @@
 //! Comparison of the replicas' states.
 //!
-//! All replicas must compute the same state, but a bug or bad memory can make one differ. So every few hundred entries,
-//! or every few seconds if there are fewer, a node asks the voters for the hash of their state at the index that it has
-//! just applied. If a majority of the voters agrees on another hash, this node has *diverged*: it serves nothing more,
-//! leaves Raft and ends. If the hashes differ and no majority agrees, the operator is informed and all nodes continue,
-//! because two of five nodes that agree may both be wrong.
-//!
-//! Cost: each comparison sends one small message to each voter. A comparison is due after [`COMPARE_ENTRIES`] entries,
-//! but even a busy node makes at most one in [`LOOK_EVERY`].
+//! All replicas must compute the same state, but a bug or bad memory can make one differ. So from time to time, a node
+//! asks the voters for the hash of their state at the index that it has just applied. If a majority of the voters
+//! agrees on another hash, this node has *diverged*: it serves nothing more, leaves Raft and ends. If the hashes differ
+//! and no majority agrees, the operator is informed and all nodes continue, because two of five nodes that agree may
+//! both be wrong.
 
 use crate::base::errors::ReplicaFailure;
 use crate::base::pauses::until_next;
@@ -28,30 +25,26 @@ use std::time::{Duration, Instant};
 const COMPARE_ENTRIES: u64 = 500;
 /// They are also compared after this time, if any entry was applied.
 const COMPARE_TIME: Duration = Duration::from_secs(10);
-/// How often the task checks whether a comparison is due.
+/// Even a busy node makes at most one comparison in this time.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long one response may take. The other node may have to apply the entry first.
+/// The other node may have to apply the entry first.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// All hashes that are known agree, or a majority has this node's hash.
     Continue,
-    /// Some hashes differ, and no majority agrees.
     Undecided,
     /// A majority has this other hash.
     Diverged(u128),
 }
 
-/// One comparison that this node has begun.
 #[derive(Clone, Copy)]
 struct Compared {
     index: LogIndex,
     at: Instant,
 }
 
-/// Compare this node's state again and again. The result of each comparison is stored in `last_result`, for the node's
-/// status.
+/// The result of each comparison is stored in `last_result`, for the node's status.
 pub async fn run(raft: Raft, parts: Arc<Parts>, last_result: Arc<Mutex<Comparison>>) {
     let mut previous: Option<Compared> = None;
     loop {
@@ -71,21 +64,20 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, last_result: Arc<Mutex<Compariso
     }
 }
 
-/// Compare the states after the entry `index`. Returns an explanation if this node has diverged.
+/// Returns an explanation if this node has diverged.
 async fn compare(parts: &Parts, last_result: &Mutex<Comparison>, index: LogIndex) -> Option<String> {
     let Parts { own: node, peers, published, .. } = parts;
-    // Only the hashes of the latest entries are kept. Without its own hash, the node waits for the next comparison.
+    // Only the hashes of the latest entries are kept.
     let own_hash = published.hash_at(index)?;
     let voters = parts.voters();
 
-    // A voter is left out if it does not respond, or does not know its hash at this index.
     let other_voters = peers.others().into_iter().filter(|(peer, _)| voters.all().contains(peer));
     let asked = other_voters.map(async |(peer, address)| {
         let (hash, _): (Option<u128>, _) = peers.ask((peer, address), HASH_AT, &index, ANSWER_TIME).await.ok()?;
         Some((peer, hash?))
     });
     let mut hashes: BTreeMap<NodeId, u128> = join_all(asked).await.into_iter().flatten().collect();
-    // Only the hashes of voters count. A learner is checked against them, but adds none.
+    // A learner is checked against the voters, but its hash does not count.
     if voters.all().contains(node) {
         hashes.insert(*node, own_hash);
     }
@@ -112,7 +104,6 @@ async fn compare(parts: &Parts, last_result: &Mutex<Comparison>, index: LogIndex
     }
 }
 
-/// Take this diverged replica out of service: report the failure, after which nothing more is served, and leave Raft.
 async fn stop_diverged(raft: &Raft, parts: &Parts, why: String) {
     tracing::error!("{why}");
     parts.failure.report(ReplicaFailure::Diverged(why));
@@ -121,7 +112,6 @@ async fn stop_diverged(raft: &Raft, parts: &Parts, why: String) {
     }
 }
 
-/// Check this node's hash `own` against the hashes of the voters that have responded.
 fn decide(own: u128, hashes: &BTreeMap<NodeId, u128>, voters: &Voters) -> Verdict {
     let have_majority = |hash: u128| voters.have_majority(|node| hashes.get(&node) == Some(&hash));
     let other = hashes.values().copied().find(|hash| *hash != own && have_majority(*hash));

@@ -1,18 +1,15 @@
-//! A node that is too full to catch up frees the data of files that were deleted or overwritten in the meantime. File
-//! data is stored in the log, as the *bodies* of the entries that wrote it.
+//! A node that is too full to catch up frees the data of files that were deleted or overwritten in the meantime.
 //!
 //! Such a node cannot accept the entries that delete the files, and has no space for the new contents beside the old
-//! ones. So it asks the leader which of its bodies are *dead*: no file refers to them in the leader's applied state.
-//! All other bodies are *live*.
+//! ones. So it asks the leader which of its bodies are dead in the leader's applied state.
 //!
-//! Freeing dead bodies is safe although the node's own, older state refers to them:
+//! Freeing these bodies is safe although the node's own, older state refers to them:
 //!
 //! * The leader's state is committed, and a dead body never becomes live again. No later leader or crash undoes that.
 //! * The node applies at least that state before it answers a linearizable read, or serves as the leader.
 //! * A stale read of a freed body fails as with any missing body. It never returns other bytes.
-//! * After a restart or a failover, the leader may have applied fewer entries, and may send a Raft snapshot that still
-//!   refers to freed bodies. That does not block this node: the [install](super::install) of a Raft snapshot tolerates
-//!   missing bodies of entries that this node has applied.
+//! * After a restart or a failover, the leader may send an older Raft snapshot that still refers to freed bodies. The
+//!   [install](super::install) tolerates missing bodies of entries that this node has applied.
 //!
 //! Cost: until the node has caught up, its own state refers to contents that its disk lacks. So the node frees such
 //! bodies only if it has run out of space, and the leader's files fit afterwards. Whether they fit is an estimate:
@@ -34,9 +31,7 @@ use tokio::sync::OwnedMutexGuard;
 
 /// The most bodies in one request.
 const ASKED_MAX: usize = 16_384;
-/// How long one response may take.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
-/// The shortest pause between two rounds.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// On the leader: those of the bodies `indexes` that are dead in this state.
@@ -48,8 +43,7 @@ pub fn among(state: &State, mut indexes: Vec<u64>) -> Vec<u64> {
 
 /// On the leader: the disk space of the live bodies from the index `from` on.
 pub fn live_bytes(log: &Log, state: &State, from: LogIndex) -> u64 {
-    // The leader may be a witness, a voter that frees the bodies which enough other nodes have. It does not know the
-    // length of a freed body, and counts only the bytes that files use.
+    // A leader that is a witness does not know the length of a freed body, and counts only the bytes that files use.
     let body_bytes = |index: LogIndex| stored_bytes(log, index.0).unwrap_or_else(|| state.used_bytes(index));
     state.live_bodies(from).map(body_bytes).sum()
 }
@@ -75,7 +69,7 @@ pub async fn is_dead(parts: &Parts, index: u64) -> bool {
     ask_leader(parts, DEAD_BODIES, &indexes).await.is_ok_and(|dead| dead == Some(indexes))
 }
 
-/// Ask the leader which of this node's bodies are dead, and free them if that helps. Returns the number of freed bytes.
+/// Returns the number of freed bytes.
 async fn free(parts: &Parts) -> io::Result<u64> {
     let mut dead = Vec::new();
     let mut from = 0;
@@ -87,21 +81,17 @@ async fn free(parts: &Parts) -> io::Result<u64> {
             dead.extend(found_dead);
         }
     }
-    // A deliberate bug for the simulation: nothing is freed, so a full node cannot catch up.
     if bugs::is_enabled(Bug::FullNodeKeepsDeadBodies) {
         dead.clear();
     }
 
-    // The install of a Raft snapshot holds this lock from its beginning, and no body may be freed meanwhile. An install
-    // does not fetch the bodies that the log has, and so relies on them to stay. Also, `needs_body` would judge by a
-    // state that the install is about to replace.
+    // An install does not fetch the bodies that the log has, and so relies on them to stay. Also, `needs_body` would
+    // judge by a state that the install is about to replace.
     let space = parts.space.clone().lock_owned().await;
-    // First free the dead bodies that this node's own, older state does not need either.
     let (needed_here, unneeded): (Vec<u64>, Vec<u64>) =
         compute(|| dead.into_iter().partition(|index| parts.needs_body(LogIndex(*index))));
     let mut bytes = discard(parts, &unneeded, space).await?;
 
-    // Free the dead bodies that this node's own state still needs only if the node can then catch up.
     if !needed_here.is_empty() && can_catch_up_without(parts, &needed_here).await? {
         // The first `discard` has released the lock.
         let space = parts.space.clone().lock_owned().await;
@@ -122,8 +112,6 @@ async fn can_catch_up_without(parts: &Parts, dead: &[u64]) -> io::Result<bool> {
     let fetched_bytes = compute(|| bytes_of(&log.stored_bodies(from.0, usize::MAX)));
     let lacking_bytes = needed_bytes.saturating_sub(fetched_bytes);
 
-    // The log sets a reserve of disk space aside for a full disk. `all` counts the whole reserve as free space.
-    // `with_reserve` counts only the part of the reserve that bodies may use.
     let space_after = log.free_space_after(compute(|| bytes_of(dead)));
     // Free space counts only in whole segments, so freeing a few bodies may gain nothing.
     let gains_space = space_after.all > log.free_space().all;
@@ -139,15 +127,14 @@ fn stored_bytes(log: &Log, index: u64) -> Option<u64> {
 /// lock [`Parts::space`], which this releases.
 async fn discard(parts: &Parts, dead: &[u64], space: OwnedMutexGuard<()>) -> io::Result<u64> {
     let bytes = compute(|| parts.log.discard_bodies(dead));
-    // A running backup reads from a view, an older state, which is useless once one of its bodies is gone.
+    // A view is useless once one of its bodies is gone.
     let is_affected = |view: &Arc<State>| dead.iter().any(|index| view.refers_to(LogIndex(*index)));
     if compute(|| parts.views.states().iter().any(is_affected)) {
         tracing::warn!("the disk is full, and needs the space of deleted files: ending the backups that read them");
         parts.views.end_all();
     }
-    // `discard_bodies` has only marked the bodies as dead. Their space returns with the next `reclaim`, which the
-    // housekeeping task usually calls. But that task skips the call while the lock is held, and on a full node, the
-    // repeated attempts to install a Raft snapshot hold the lock nearly always. So `reclaim` is called here.
+    // The housekeeping task usually calls `reclaim`, but skips the call while the lock is held. On a full node, the
+    // repeated attempts to install a Raft snapshot hold the lock nearly always.
     let log = parts.log.clone();
     blocking(move || {
         let keeps_all_other_bodies = |_| true;
@@ -159,7 +146,7 @@ async fn discard(parts: &Parts, dead: &[u64], space: OwnedMutexGuard<()>) -> io:
     Ok(bytes)
 }
 
-/// Send a request to the leader, and return its response. `None`: no other node is known to lead.
+/// `None`: no other node is known to lead.
 async fn ask_leader<A: DeserializeOwned>(parts: &Parts, kind: u8, request: &impl Serialize) -> io::Result<Option<A>> {
     let leader = parts.metrics.read(|metrics| metrics.current_leader);
     let Some(leader) = parts.current_peers().into_iter().find(|(node, _)| Some(*node) == leader) else {

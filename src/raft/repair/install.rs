@@ -1,10 +1,7 @@
 //! How a follower receives and installs a Raft snapshot of the leader.
 //!
-//! A follower gets a Raft snapshot when it lacks entries that the leader has purged. The leader sends the state in
-//! parts of bounded size, the *items*. The state does not contain the data of files, but only refers to the *bodies* of
-//! the log entries that wrote that data. The follower fetches those bodies itself. Below, the left side shows the
-//! leader's messages, and the right side what a task of the follower does. After `end`, the leader polls for the
-//! result.
+//! The leader sends only the state, and the follower fetches the bodies itself. Below, the left side shows the leader's
+//! messages, and the right side what a task of the follower does.
 //!
 //! ```text
 //! begin ─ items ─ items ─ … ─ end │ import: each item becomes a part of the state at once
@@ -17,12 +14,8 @@
 //! staged file, and the fetched bodies are freed later, because nothing refers to them. After the rename, the node
 //! restarts from the new Raft snapshot, whose bodies are durable already.
 //!
-//! If the disk cannot hold the old and the new bodies together, the transfer fails. The node then frees its
-//! [dead bodies](super::dead_bodies), to which no file refers in the leader's state, and the next transfer gets
-//! further.
-//!
-//! The follower fetches only the bodies of entries that it has not applied. A missing body of an applied entry does not
-//! fail the install; the function `install` explains why.
+//! If the disk cannot hold the old and the new bodies together, the transfer fails. The node then frees its [dead
+//! bodies](super::dead_bodies), and the next transfer gets further.
 //!
 //! There is one transfer at a time: a new one ends the former one. Deliberately absent: resuming. An interrupted
 //! transfer starts again, but keeps the bodies that have arrived.
@@ -50,7 +43,6 @@ const QUEUED_ITEMS_MAX: usize = 2;
 /// A sender that has been silent for so long counts as dead.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Receives the leader's Raft snapshots.
 #[derive(Default)]
 pub struct Installer {
     current: Mutex<Option<Installation>>,
@@ -61,10 +53,8 @@ struct Installation {
     from: NodeId,
     /// The sender's number for this transfer.
     number: u64,
-    /// The sequence number that the next message of items must have.
     next_sequence: u64,
-    /// Passes the encoded items of each message to the task. A message without items marks the end. If the channel
-    /// closes before that message, the transfer has broken.
+    /// A message without items marks the end. If the channel closes before that message, the transfer has broken.
     items: mpsc::Sender<Bytes>,
     progress: watch::Receiver<Progress>,
     /// Ends the install when the transfer is replaced.
@@ -72,7 +62,7 @@ struct Installation {
 }
 
 impl Installation {
-    /// The progress of the install. Fails if its task has ended without a result, which means that it has panicked.
+    /// Fails if the task has panicked.
     fn progress(&self) -> io::Result<Progress> {
         let has_task_ended = self.progress.has_changed().is_err();
         match self.progress.borrow().clone() {
@@ -90,7 +80,7 @@ enum LaterMessage {
 }
 
 impl LaterMessage {
-    /// Decode the header of a message. Also returns the number of its transfer.
+    /// Also returns the number of the message's transfer.
     fn decode(message: &Message) -> io::Result<(u64, LaterMessage)> {
         Ok(match message.kind {
             messages::SNAPSHOT_ITEMS => {
@@ -104,7 +94,6 @@ impl LaterMessage {
 }
 
 impl Installer {
-    /// Respond to the first message of a transfer.
     pub async fn begin(
         &self,
         raft: &Raft,
@@ -112,9 +101,8 @@ impl Installer {
         from: NodeId,
         begin: SnapshotBegin,
     ) -> io::Result<Progress> {
-        // In openraft, a *vote* names a term and its leader. If this node knows a higher vote, the sender no longer
-        // leads. Nothing is installed then, but the response is still `Installed`: it ends the transfer, and the higher
-        // vote in it makes the sender step down.
+        // The sender no longer leads, so nothing is installed. The response `Installed` ends the transfer, and the
+        // higher vote in it makes the sender step down.
         let own_vote = parts.metrics.now().vote;
         if own_vote > Vote::from(begin.vote) {
             return Ok(Progress::Installed { vote: own_vote.into() });
@@ -126,7 +114,7 @@ impl Installer {
         if has_applied_whole_snapshot {
             let vote = follow(raft, begin.vote.into()).await?;
             // The leader will count the Raft snapshot's entries as stored here, but an applied entry may not be durable
-            // yet. So sync the log with an empty append. A deliberate bug for the simulation skips that.
+            // yet. So sync the log with an empty append.
             if !bugs::is_enabled(Bug::InstalledBeforeSync) {
                 durable(|done| parts.log.append(Vec::new(), done)).await?;
             }
@@ -150,7 +138,6 @@ impl Installer {
         let parts = parts.clone();
         tokio::spawn(stop.run_until_cancelled_owned(async move {
             let installed = install(&raft, &parts, from, begin, queue).await;
-            // If the disk was too full, wake the task that frees dead bodies, so that the next transfer gets further.
             if installed.as_ref().is_err_and(is_full) {
                 parts.disks.signal_shortage();
             }
@@ -163,7 +150,6 @@ impl Installer {
         Ok(Progress::Working { bodies_fetched: 0 })
     }
 
-    /// Respond to a later message: items, their end, or a question about the progress.
     pub async fn continue_transfer(&self, from: NodeId, message: &Message) -> io::Result<Progress> {
         let (number, later) = LaterMessage::decode(message)?;
         let mut current = self.current.lock().await;
@@ -177,7 +163,7 @@ impl Installer {
             LaterMessage::Items { .. } => current.next_sequence += 1,
             LaterMessage::End => {}
         }
-        // Items and their end go to the task. Sending fails if the task has ended, and its progress then says why.
+        // Sending fails if the task has ended, and its progress then says why.
         let _ = current.items.send(message.body.clone()).await;
         current.progress()
     }
@@ -211,13 +197,11 @@ async fn follow(raft: &Raft, leader: Vote) -> io::Result<Vote> {
 ///    the body is dead, and frees it.
 /// 2. The power fails before the leader has recorded durably that entry 90 is committed. The leader restarts with a
 ///    state before entry 90, and sends a Raft snapshot in which the file still exists.
-/// 3. This node cannot fetch the body if its disk is too full, or if the leader is a witness, a voter that keeps few
-///    bodies. So the install fails.
+/// 3. This node cannot fetch the body if its disk is too full, or if the leader is a witness. So the install fails.
 /// 4. The leader would call the body dead again after applying entry 90. But first it must commit an entry, and its
-///    majority may need this node, which still waits for the body.
+///    majority may need this node.
 ///
-/// The body of an applied entry may also be missing because of damage. Reads and the scrub, the periodic check of
-/// stored data, repair that, as they do without a transfer.
+/// If such a body is missing because of damage, reads and the scrub repair it.
 async fn install(
     raft: &Raft,
     parts: &Parts,
@@ -225,7 +209,6 @@ async fn install(
     begin: SnapshotBegin,
     queue: mpsc::Receiver<Bytes>,
 ) -> io::Result<Vote> {
-    // Until the new state is published, the fetched bodies look unused. This lock keeps other tasks from freeing them.
     let space = parts.space.clone().lock_owned().await;
     let (state, item_bytes) = import(&begin, queue).await?;
     let meta = begin.meta.snapshot_meta().map_err(io_error)?;
@@ -233,25 +216,19 @@ async fn install(
     let log = parts.log.clone();
     let mut fetcher = fetcher_for(parts, &meta, from);
 
-    // While `copying` exists, the node's status shows how many bytes remain to be fetched.
     let copying = parts.catching_up.begin_copy(parts.own);
     let first_unapplied = LogIndex(parts.published.applied().0 + 1);
-    // An entry that is not applied here may be uncommitted, and the install may truncate it with its body. So from
-    // `first_unapplied` on, fetch a body even if the log has an entry with a body at that index. A fetched body is
-    // stored apart from any entry, and survives a truncation. The range has no end, so that it also covers the entries
-    // that a leader appends meanwhile.
+    // The install may truncate an unapplied entry with its body, whereas an imported body survives. So from
+    // `first_unapplied` on, fetch a body even if the log has an entry at that index. The range has no end, so that it
+    // also covers the entries that a leader appends meanwhile.
     let maybe_uncommitted = first_unapplied.0..u64::MAX;
-    // A deliberate bug for the simulation: a witness believes that it needs none of the bodies.
     if bugs::is_enabled(Bug::InstallWithoutBodies) && state.is_witness(parts.own) {
         parts.retention.record_horizon(state.applied());
     }
     let report_remaining = |bytes| copying.set_remaining(bytes);
-    // A peer does not send a body whose file was deleted or overwritten after the Raft snapshot, but reports it as
-    // dead. This node does not need such a body: it applies that later change before it serves linearizable reads.
     let reported_dead =
         fetcher.fetch_missing(&state, &parts.retention, first_unapplied, maybe_uncommitted, report_remaining).await?;
 
-    // `may_lack` lists the bodies whose absence must not fail the install: the dead ones, and those of applied entries.
     let mut may_lack = reported_dead;
     let first_needed = parts.retention.first_needed(&state);
     compute(|| {
@@ -273,7 +250,6 @@ async fn install(
     installed.map(|response| response.vote).map_err(io_error)
 }
 
-/// A fetcher that asks the members of the Raft snapshot, and its `sender` first.
 fn fetcher_for(parts: &Parts, meta: &SnapshotMeta, sender: NodeId) -> Fetcher {
     let nodes = parts.peers.addresses_of(&meta.last_membership).into_iter();
     let mut sources: Vec<_> = nodes.filter(|(node, _)| *node != parts.own).collect();
@@ -281,7 +257,6 @@ fn fetcher_for(parts: &Parts, meta: &SnapshotMeta, sender: NodeId) -> Fetcher {
     Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, reason: FetchReason::Snapshot }
 }
 
-/// Check that the file of a Raft snapshot with so many bytes of items fits on the disk.
 fn check_space_for_snapshot(log: &Log, item_bytes: u64) -> io::Result<()> {
     // The log estimates the size of a Raft snapshot from its last one, which may be much smaller. The new file is about
     // as long as the received items, and an eighth is added as a margin.
@@ -292,7 +267,7 @@ fn check_space_for_snapshot(log: &Log, item_bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Import items as they arrive. Returns the state, and the number of bytes of its items.
+/// Returns the state, and the number of bytes of its items.
 async fn import(begin: &SnapshotBegin, mut queue: mpsc::Receiver<Bytes>) -> io::Result<(State, u64)> {
     let mut importer = Importer::new();
     let mut bytes = 0;
@@ -302,7 +277,6 @@ async fn import(begin: &SnapshotBegin, mut queue: mpsc::Receiver<Bytes>) -> io::
             Ok(None) => return Err(io::Error::other("the transfer has broken")),
             Err(_) => return Err(io::Error::other("the sender is silent")),
         };
-        // A message without items marks the end.
         if body.is_empty() {
             let meta = begin.meta.clone();
             let state = blocking(move || snapshot::finish(importer, &meta)).await?;

@@ -1,10 +1,9 @@
 //! Remembers the bodies that a cluster has lost in a recovery.
 //!
-//! When a majority of the nodes is gone, `keelfs recover` restarts the cluster from one remaining node. If that node
-//! was still catching up, files may refer to bodies that it has never received. The scrub would find these bodies
-//! missing, but may take days to reach them, and a restart forgets its findings. So `keelfs recover` writes the small
-//! file `lost` beside the log, a *sidecar file*. After each start, the node reads it and reports the lost bodies, until
-//! no file refers to them.
+//! If `keelfs recover` uses a node that was still catching up, files may refer to bodies that the node has never
+//! received. The scrub would find these bodies missing, but may take days to reach them, and a restart forgets its
+//! findings. So `keelfs recover` writes the sidecar file `lost`. After each start, the node reads it and reports the
+//! lost bodies, until no file refers to them.
 
 use super::scrub_progress;
 use crate::base::blocking::io_error;
@@ -38,7 +37,7 @@ pub fn save(log: &Log, lost: &[LogIndex]) -> io::Result<()> {
     log.write_sidecar(LOST_FILE, &codec::encode(LOST_FILE, &range).map_err(io_error)?, durable)
 }
 
-/// The recorded range. `None`: no bodies are lost.
+/// `None`: no bodies are lost.
 ///
 /// Only a recovery that has lost bodies creates the file. So if it is unreadable, the range is the whole log, and one
 /// body counts as lost until a search has shown otherwise.

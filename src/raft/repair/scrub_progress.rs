@@ -1,11 +1,7 @@
-//! What the [scrub](super::scrub) remembers across restarts: how far it has come, and which *bodies* are damaged. A
-//! body is the file data in a log entry.
+//! What the [scrub](super::scrub) remembers across restarts: how far it has come, and which bodies are damaged.
 //!
-//! The scrub verifies all stored data in one *pass* after the other. A pass over a terabyte takes days, so it must not
-//! begin again at each start. And a restart must not end the warning about damage that is not repaired.
-//!
-//! So the progress and the damage are each saved in a *sidecar file*, a small file beside the log's segments. Both
-//! files are only hints: they are not synced, and a pass from the beginning finds again what they said.
+//! A pass over a terabyte takes days, so it must not begin again at each start. Both sidecar files are only hints: they
+//! are not synced, and a pass from the beginning finds again what they said.
 
 use crate::base::blocking::{blocking, io_error};
 use keelfs_base::codec;
@@ -20,7 +16,6 @@ const DAMAGE_FILE: &str = "damage";
 /// So many indexes fit into a sidecar file.
 const DAMAGED_ENTRIES_MAX: usize = 24;
 
-/// How far the scrub has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrubProgress {
     /// The entry at which the current pass continues. `None`: no pass is in progress.
@@ -43,12 +38,10 @@ impl ScrubProgress {
     }
 }
 
-/// The indexes of the damaged bodies that [`save_damage`] has saved.
 pub async fn load_damage(log: &Log) -> io::Result<Vec<LogIndex>> {
     load(log, DAMAGE_FILE).await
 }
 
-/// Save the indexes of the bodies that are known to be damaged. Only the first [`DAMAGED_ENTRIES_MAX`] are kept.
 pub async fn save_damage(log: &Log, mut entries: Vec<LogIndex>) {
     entries.truncate(DAMAGED_ENTRIES_MAX);
     save(log, DAMAGE_FILE, entries).await;

@@ -1,16 +1,15 @@
 //! Fetches the whole state from a peer, if this node's Raft snapshot is damaged.
 //!
 //! Once the first entries of its log are purged, a node cannot rebuild its state without a Raft snapshot. So it fetches
-//! a peer's state before Raft starts ([`fetch_snapshot`]). The peer sends its current state in parts of bounded size,
-//! the *items*, with one message of items for each request ([`Exports`]).
+//! a peer's state before Raft starts.
 //!
 //! A peer's state contains only committed entries, so it may replace anything here. This node keeps its vote, and the
 //! entries of its log that continue that state. It stores the state in three steps, after each of which it may crash:
 //!
-//! 1. It fetches the *bodies* to which the state refers. They hold the data of files, which is stored in the log and
-//!    not in the state. After a crash, the Raft snapshot is still damaged, and the repair begins again.
-//! 2. It writes the new Raft snapshot. After a crash, the next start finds that snapshot with its bodies, and does
-//!    step 3 itself ([`purge_unusable`](crate::storage::entries::purge_unusable)).
+//! 1. It fetches the bodies to which the state refers. After a crash, the Raft snapshot is still damaged, and the
+//!    repair begins again.
+//! 2. It writes the new Raft snapshot. After a crash, the next start finds that snapshot with its bodies, and does step
+//!    3 itself ([`purge_unusable`](crate::storage::entries::purge_unusable)).
 //! 3. It purges its log, if the log does not lead up to the new Raft snapshot.
 
 use super::bodies::{FetchReason, Fetcher};
@@ -36,7 +35,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// How long one response may take.
 const MESSAGE_TIME: Duration = Duration::from_secs(30);
 /// For how long the peers are asked again if none can send a state. All nodes may be starting.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -52,7 +50,6 @@ pub struct Exports {
     current: Mutex<BTreeMap<NodeId, Export>>,
 }
 
-/// One state that is being sent.
 struct Export {
     meta: StoredMeta,
     /// The encoded items for each of the next responses. The channel closes after the last one.
@@ -62,8 +59,7 @@ struct Export {
 }
 
 impl Exports {
-    /// Respond to a request of the node `to` with the next items. That node numbers its requests, and the number 0
-    /// begins a new transfer.
+    /// Respond to the node `to` with the next items. The `sequence` 0 begins a new transfer.
     pub async fn serve(&self, raft: &Raft, to: NodeId, sequence: u64) -> anyhow::Result<Message> {
         if sequence == 0 {
             self.begin(raft, to).await?;
@@ -84,7 +80,6 @@ impl Exports {
 
     /// Take the current state for the node `to`, and start a thread that encodes it as fast as that node asks.
     async fn begin(&self, raft: &Raft, to: NodeId) -> anyhow::Result<()> {
-        // openraft owns the state machine, and lends it only to a closure that returns a future.
         let applied = raft.with_state_machine(|machine| Box::pin(std::future::ready(machine.current()))).await;
         let (meta, state) = applied?.context("no entry is applied here yet")?;
         let (send, items) = mpsc::channel(1);
@@ -105,7 +100,6 @@ impl Exports {
             while let Ok(body) = snapshot::next_items(&mut items)
                 && !body.is_empty()
             {
-                // Give up if the transfer was dropped, or if the receiver does not ask for the items in time.
                 let sent = runtime.block_on(tokio::time::timeout(SILENCE_MAX, send.send(body)));
                 if !matches!(sent, Ok(Ok(()))) {
                     return;
@@ -116,8 +110,8 @@ impl Exports {
     }
 }
 
-/// Replace the damaged Raft snapshot of this log with the state of a peer. If no peer helps, the error is `damage`,
-/// with the reason added. `retention` says which bodies this node must keep.
+/// Replace the damaged Raft snapshot with the state of a peer. If no peer helps, the error is `damage`, with the reason
+/// added.
 pub async fn fetch_snapshot(
     log: &Log,
     peers: &Arc<Peers>,
@@ -133,8 +127,7 @@ pub async fn fetch_snapshot(
                     tracing::warn!("fetched the state of node {node} at entry {index}, because here {damage}");
                     return Ok(());
                 }
-                // No other peer can help if this disk is full, so report the full disk instead of the damage. `is_full`
-                // holds only for a storage error, so `unwrap_or` never falls back to `damage`.
+                // No other peer can help if this disk is full.
                 Err(e) if is_full(&e) => return Err(storage_error(&e).unwrap_or(damage).duplicate()),
                 Err(e) => why = format!("node {node}: {e}"),
             }
@@ -146,8 +139,7 @@ pub async fn fetch_snapshot(
     }
 }
 
-/// Fetch the state of one node and its bodies, and store it as the newest Raft snapshot. Returns the index of that
-/// state.
+/// Returns the index of the fetched state.
 async fn fetch_from(
     log: &Log,
     peers: &Arc<Peers>,
@@ -162,21 +154,14 @@ async fn fetch_from(
         return Err(io::Error::other(format!("it is only at entry {}", meta.last.index)));
     }
 
-    // The sender of the state is asked first for the bodies.
     let mut sources = peers.others();
     sources.sort_by_key(|(source, _)| *source != node);
     let mut fetcher = Fetcher { log: log.clone(), peers: peers.clone(), sources, reason: FetchReason::Snapshot };
-    // The last entries of this log may never have been committed. Their bodies may then differ from the ones to which
-    // the peer's state refers, so they are fetched like missing ones.
     let after_committed = log.committed().or(own_log.last_purged).map_or(0, |id| id.index + 1);
     let log_end = own_log.last.map_or(after_committed, |last| last.index + 1);
     let maybe_uncommitted = after_committed..log_end;
     let ignore_progress = |_| ();
-    // The bodies of all entries are checked, from the first one on.
     let from = LogIndex(0);
-    // A body is *dead* if a peer reports that no file uses it any more: an entry after `state` has deleted or
-    // overwritten that data. Dead bodies may stay missing, because this node applies that entry before it serves a
-    // read.
     let dead = fetcher.fetch_missing(&state, retention, from, maybe_uncommitted, ignore_progress).await?;
 
     let first_needed = retention.first_needed(&state);
@@ -190,9 +175,7 @@ async fn fetch_from(
         .await?;
     }
 
-    // The log must continue right after the Raft snapshot. If the log lacks the snapshot's last entry, it ends too
-    // early, or has entries that were never committed. In both cases `purge` empties the log, and makes it begin after
-    // `meta.last`.
+    // The log ends too early, or has entries that were never committed, unless it has the snapshot's last entry.
     let log_continues_snapshot = log.entry_id(meta.last.index) == Some(meta.last);
     if !log_continues_snapshot {
         durable(|done| log.purge(meta.last, done)).await?;
@@ -200,7 +183,6 @@ async fn fetch_from(
     Ok(meta.last.index)
 }
 
-/// Receive the items of a node's state, and import them.
 async fn receive(peers: &Peers, node: NodeId, address: SocketAddr) -> io::Result<(StoredMeta, State)> {
     let mut importer = Importer::new();
     for sequence in 0u64.. {

@@ -1,9 +1,5 @@
-//! Whether this process may take part in the cluster, and the founding of a new cluster, which depends on that.
-//!
-//! A node whose disk was emptied, or is an old copy, has forgotten its votes and entries, and must never vote again.
-//! So the replicated state records the starts of each node, and the members check each new process against these
-//! records. A process may vote once a majority has *admitted* it. A process that is *rejected* ends. The rules are in
-//! [`crate::members::admission`].
+//! Whether this process may take part in the cluster, and the founding of a new cluster, which depends on that. The
+//! rules are in [`crate::members::admission`].
 
 use super::Replica;
 use crate::members::admission::{AdmissionControl, node_start};
@@ -14,20 +10,16 @@ use keelfs_protocol::Member;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a node that founds a cluster alone waits for its admission ([`Replica::initialize`]). Admission takes much
-/// less time, unless other members connect.
+/// How long a node that founds a cluster alone waits for its admission. Admission takes much less time, unless other
+/// members connect.
 const FOUNDING_TIME: Duration = Duration::from_secs(10);
 
 impl Replica {
     /// Found a cluster: once, on one node with an empty log.
     ///
     /// A node that founds a cluster alone first waits for its admission. Otherwise it would lead at once, which is
-    /// wrong if the cluster exists already, and only this node's disk was lost. The wait gives the members of an
-    /// existing cluster the time to connect.
-    ///
-    /// Such a member either rejects this process, which ends it, or sends a membership with further voters. In the
-    /// second case this node alone is no majority any more, and this call fails unless enough of those voters admit the
-    /// node within [`FOUNDING_TIME`].
+    /// wrong if the cluster exists already, and only this node's disk was lost. A member of that cluster either rejects
+    /// this process, or sends a membership with further voters, whose majority must then admit the node.
     pub async fn initialize(&self, members: BTreeMap<NodeId, impl ToString>) -> anyhow::Result<()> {
         if members.keys().all(|node| *node == self.parts.own) {
             let admitted = tokio::time::timeout(FOUNDING_TIME, self.parts.admission.admitted()).await;
@@ -40,12 +32,11 @@ impl Replica {
         self.raft.initialize(nodes).await.context("cannot initialize the cluster")
     }
 
-    /// Describes the start of this process, in the form in which the replicated state records starts.
+    /// The start of this process, as the replicated state records it.
     pub fn node_start(&self) -> NodeStart {
         node_start(&self.start)
     }
 
-    /// Decides which processes of other nodes this node admits, and knows whether this process is admitted.
     pub fn admission(&self) -> &AdmissionControl {
         &self.parts.admission
     }
@@ -53,9 +44,7 @@ impl Replica {
     /// Check whether this process may still take part, and reject it if not: its node may have been removed, or a copy
     /// of the node may have started elsewhere.
     pub fn examine_itself(&self) {
-        // `admit` is the check that other nodes must pass in a handshake. Here this node applies it to its own start.
         if let Err(rejection) = self.admission().admit(self.id(), &self.start) {
-            // Record the rejection as if another node had sent it. That ends this process.
             self.admission().expelled(rejection);
         }
     }

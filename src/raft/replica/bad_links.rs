@@ -40,7 +40,6 @@ const OVERDUE_TIME: Duration = HUNG_TIME.saturating_mul(2);
 /// 1 Mbit/s for all followers together, which is half of the slowest link for which keelfs is made.
 const BYTES_PER_SECOND_MIN: u64 = 125_000;
 
-/// Watch the links in each term that this node leads, until the replica stops.
 pub async fn run(parts: Arc<Parts>, timing: Timing) -> ! {
     loop {
         until_next(CHECK_INTERVAL).await;
@@ -56,7 +55,6 @@ fn replaceable_leader(parts: &Parts) -> Option<LeaderId> {
     parts.voters().have_majority(|node| node != parts.own).then_some(leader)
 }
 
-/// Watches the links during one term.
 struct Watch<'a> {
     parts: &'a Parts,
     timing: Timing,
@@ -127,7 +125,6 @@ impl Watch<'_> {
         self.give_way(why, link_test::majority_passes(parts, timing)).await;
     }
 
-    /// A delay that begins now.
     fn new_delay(&self) -> Delay {
         let committed = self.parts.metrics.read(|metrics| metrics.local_committed);
         Delay { committed: committed.map_or(0, |id| id.index), since: Instant::now() }

@@ -1,15 +1,10 @@
-//! The format of the state, which all members must be able to read.
-//!
-//! A cluster is upgraded one node at a time while it is used. Nodes of the old and the new release must then compute
-//! the same state. So the state has a number, its *format*, and a release applies its new rules only from a certain
-//! format on. [`FORMAT`] is the newest format that this release reads.
+//! The leader raises the format of the state when all members can read the new one.
 //!
 //! The leader asks every member, learners included, for the newest format that it reads. When all have responded, the
 //! leader raises the state's format to the lowest of these, by a log entry. So a member that is down delays new
-//! features, and nothing else. Only a new cluster does not wait for all members: see `format_read_by`.
+//! features, and nothing else.
 //!
-//! The cluster's owner can [hold](crate::base::hold) the format, so that the nodes can still return to the earlier
-//! release. The leader then raises it only to [`FORMAT_FLOOR`], which needs no question either.
+//! Under a [hold](crate::base::hold), the leader raises the format only to [`FORMAT_FLOOR`], which needs no question.
 
 use super::Replica;
 use crate::base::hold::is_format_held;
@@ -21,12 +16,11 @@ use keelfs_net::NodeId;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How long a member may take to respond.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 impl Replica {
-    /// [`Replica::raise_format`] for [`Replica::propose`], which calls it before it opens a session.
-    /// Raising the format proposes an entry in turn, and in such a recursion one of the futures must be boxed.
+    /// [`Replica::propose`] raises the format, which proposes an entry in turn. In such a recursion, one of the futures
+    /// must be boxed.
     pub(super) fn raise_format_boxed(&self) -> BoxFuture<'_, Result<(), MemberError>> {
         Box::pin(self.raise_format())
     }
@@ -45,7 +39,6 @@ impl Replica {
         let others = self.parts.peers.others().into_iter();
         let asked = others.map(|(node, address)| self.format_read_by(node, address));
         let formats: Option<Vec<u32>> = join_all(asked).await.into_iter().collect();
-        // If the format of any member is unknown, the state's format stays.
         let Some(formats) = formats else { return Ok(()) };
         let format = formats.into_iter().fold(FORMAT, u32::min);
         if format <= self.state().format() {
@@ -72,16 +65,15 @@ impl Replica {
         }
     }
 
-    /// The newest format that a member reads. `None`: that is unknown, because the member does not respond.
+    /// The newest format that a member reads. `None`: that is unknown.
     async fn format_read_by(&self, node: NodeId, address: SocketAddr) -> Option<u32> {
-        // The request contains this node's own `FORMAT`, but the response does not depend on it.
         if let Ok((format, _)) = self.parts.peers.ask((node, address), FORMAT_READ, &FORMAT, ANSWER_TIME).await {
             return Some(format);
         }
-        // The member does not respond, so its format is unknown. A new cluster is the exception: it serves clients as
-        // soon as a majority of its first members, the *founders*, runs. If the leader waited for the other founders,
-        // the first clients would lack the new features. So while the cluster is unused, a founder that has never
-        // started is assumed to run this release. When it starts, it needs a release that reads the raised format.
+        // A new cluster serves clients as soon as a majority of its founders runs. If the leader waited for the other
+        // founders, the first clients would lack the new features. So while the cluster is unused, a founder that has
+        // never started is assumed to run this release. When it starts, it needs a release that reads the raised
+        // format.
         let state = self.state();
         let is_unstarted_founder = state.is_unused() && state.node_start(node).is_none();
         is_unstarted_founder.then_some(FORMAT)

@@ -1,4 +1,4 @@
-//! The methods of a replica that serve only monitoring: its metrics and its status.
+//! The methods of a replica that serve only monitoring.
 
 use super::Replica;
 use crate::base::blocking::compute;
@@ -12,10 +12,9 @@ use keelfs_net::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
-/// The measurements of a replica at one moment, for metrics.
 #[derive(Clone, Debug)]
 pub struct Gauges {
-    /// When the newest Raft snapshot was written. `None`: there is none.
+    /// When the newest Raft snapshot was written.
     pub snapshot_time: Option<SystemTime>,
     /// The bytes of log that a restart would replay.
     pub log_bytes_since_snapshot: u64,
@@ -39,7 +38,6 @@ impl Replica {
         if self.leading().is_err() {
             return None;
         }
-        // A member counts as responding if its last response is no older than `silence_max`.
         let membership = self.view(self.silence_max);
         Some(membership.ready)
     }
@@ -49,19 +47,16 @@ impl Replica {
         self.parts.connectivity.down_times(&self.parts.admission)
     }
 
-    /// How this node's readers slow down the changes of other machines.
     pub fn far_readers(&self) -> FarReaders {
         self.parts.leases.far_readers()
     }
 
-    /// Whether appends have waited for this node's disk for too long, without any progress.
     pub fn disk_hangs(&self) -> bool {
         self.parts.syncs.stalled_time() > HUNG_TIME
     }
 
-    /// Let the status show damage that a reader has met. Call this after a read of the body of entry `index` has
-    /// failed. It verifies the body. If the body is damaged, the status of this node then says so, and names the files
-    /// that have data in it.
+    /// Call this after a read of the body of entry `index` has failed. If the body is damaged, the status of this node
+    /// then says so.
     pub async fn examine_body(&self, index: LogIndex) {
         self.scrub.examine(&self.parts, index).await;
     }
@@ -74,8 +69,7 @@ impl Replica {
     pub fn gauges(&self) -> Gauges {
         let snapshot_index = self.parts.metrics.now().snapshot.map_or(0, |id| id.index);
         Gauges {
-            // `snapshot_time` lists the log's directory, and so may wait for the disk. `compute` lets the node's other
-            // tasks run on another thread meanwhile.
+            // `snapshot_time` may wait for the disk.
             snapshot_time: compute(|| self.parts.log.snapshot_time()),
             log_bytes_since_snapshot: self.parts.log.bytes_since(snapshot_index),
             // The log times only one kind of operation, so there is at most one histogram.

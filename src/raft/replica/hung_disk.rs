@@ -17,19 +17,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the disk is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(HUNG_TIME.as_secs() / 4);
-/// A node counts as responding if its last response is at most so old.
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(HUNG_TIME.as_secs() / 4);
 
-/// Watch this node's disk until the replica stops.
 pub async fn run(raft: Raft, parts: Arc<Parts>) -> ! {
     let mut was_behind = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         // A follower's disk may have begun to hang at the same moment as this one, and that follower must not become
-        // the successor. It refuses heartbeats after `HUNG_TIME`. After twice that time, its last response is older
-        // than `RESPONSE_AGE_MAX`, so `able_successor` leaves it out.
+        // the successor. It refuses heartbeats after `HUNG_TIME`, so after twice that time, `able_successor` leaves it
+        // out.
         let hangs = parts.syncs.stalled_time() > 2 * HUNG_TIME;
         // At most `PROPOSED_BYTES_MAX` are uncommitted. If twice as many bytes wait for this disk, most of them are
         // committed already, so other disks are faster than this one.
@@ -43,8 +40,6 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> ! {
             && let Some(successor) = able_successor(&parts)
         {
             parts.giving_way.record(parts.metrics.read(|metrics| metrics.vote.leader_id));
-            // Each lease that this leader has given promises that no other leader is elected while the lease lasts.
-            // Give no more leases, and wait until the given ones have ended.
             parts.leases.end_promises().await;
             // Fails only if Raft has stopped.
             let _ = raft.trigger().transfer_leader(successor).await;
@@ -54,10 +49,10 @@ pub async fn run(raft: Raft, parts: Arc<Parts>) -> ! {
 
 /// The node that should lead in place of this one, if a transfer would help.
 ///
-/// A new leader answers no read before it has been elected and has committed an entry. This node helps with neither,
-/// because its disk stores no vote and no entry. So the other nodes alone must provide a majority that is *able*: these
-/// nodes respond, have space, and have stored more entries than this disk. Without such a majority, changes wait under
-/// any leader. This node then goes on leading, because it can at least answer reads.
+/// A new leader answers no read before it has been elected and has committed an entry. This node's disk helps with
+/// neither. So the other nodes alone must provide a majority that responds, has space, and has stored more entries than
+/// this disk. Otherwise changes wait under any leader, and this node goes on leading, because it can at least answer
+/// reads.
 fn able_successor(parts: &Parts) -> Option<NodeId> {
     let durable_here = parts.log.state().durable.map_or(0, |id| id.index);
     let metrics = parts.metrics.now();

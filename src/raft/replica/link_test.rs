@@ -25,7 +25,6 @@ const ECHO_LINK: Purpose = Purpose::Client;
 /// How long an echo may take. At 2 Mbit/s, it takes about a second beside the entries for four followers.
 pub const ECHO_TIME: Duration = Duration::from_secs(5);
 
-/// How a link has passed the test.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Passed {
     Sound,
@@ -60,7 +59,6 @@ pub fn has_prompt_majority(parts: &Parts, timing: Timing) -> bool {
     acknowledged.is_some_and(|sent| sent.into_inner().elapsed() < timing.election_max)
 }
 
-/// Resolves when the link to `node` has passed the test.
 async fn passes(parts: &Parts, node: NodeId, timing: Timing) -> (NodeId, Passed) {
     tokio::select! {
         biased;
@@ -91,7 +89,6 @@ async fn until_congested(parts: &Parts, node: NodeId, timing: Timing) {
     }
 }
 
-/// Whether `node` responds to an echo with this body within `time`.
 async fn echoes(parts: &Parts, node: NodeId, purpose: Purpose, body: &'static [u8], time: Duration) -> bool {
     let Some(address) = parts.peers.address_of(node) else { return false };
     let link = parts.peers.link(node, address, purpose);

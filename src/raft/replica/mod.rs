@@ -2,15 +2,13 @@
 //!
 //! [`Replica`] is a handle on openraft and on all parts around it. A server uses it in three ways:
 //!
-//! * To change the tree, the leader calls [`Replica::propose`], which returns when the command is applied
-//!   ([`proposals`]).
+//! * To change the tree, the leader calls [`Replica::propose`] ([`proposals`]).
 //! * To read without a lease, a node gets an index from the leader's [`Replica::read_index`], waits with
 //!   [`Replica::wait_applied`], and queries [`Replica::state`] ([`reads`]).
 //! * Messages of other nodes go to [`Replica::handle`] ([`server`]).
 //!
-//! This file has the fields, and the checks that the replica runs and that it leads. The other files add the methods
-//! and tasks of one subject each. Once the replica has failed, its state must not be served any more
-//! ([`Replica::check_running`]).
+//! The large public methods return boxed futures, and are `#[inline(never)]`. Otherwise each crate that awaits them
+//! would compile them again.
 
 pub mod activity;
 mod admission;
@@ -55,7 +53,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
-/// One node's replica of the file system: its Raft, its log, and its published state. Clones are the same replica.
+/// Clones are the same replica.
 #[derive(Clone)]
 pub struct Replica(pub(super) Arc<ReplicaInner>);
 
@@ -67,57 +65,40 @@ impl Deref for Replica {
     }
 }
 
-/// The fields that all clones of a [`Replica`] share.
 pub struct ReplicaInner {
-    /// Identifies this start of the node.
     pub(super) start: Start,
     pub(super) raft: Raft,
     pub(super) parts: Arc<Parts>,
-    /// While this node leads: gives the *cluster time*, the monotonic time with which each new entry is stamped.
     pub(super) clock: Clock,
-    /// Tells whether a client's attempt to send a command has arrived too late, so that the leader must refuse it.
     pub(super) barrier: Barrier,
-    /// The bodies of such refused attempts. The client's next attempt then sends only the command, without the body.
     pub(super) late_bodies: LateBodies,
     pub(super) pending: Pending,
     /// Locked while a new leader sets `clock`, so that only one proposal does that.
     pub(super) beginning: tokio::sync::Mutex<()>,
-    /// Receives the leader's Raft snapshots.
     pub(super) installer: Installer,
-    /// Passes the leader's appends to openraft in the order of their arrival.
     pub(super) append_queue: AppendQueue,
-    /// Sends the state to peers whose Raft snapshots are damaged.
     pub(super) exports: Exports,
-    /// The bodies that are being repaired, or could not be repaired recently ([`Replica::repair_body`]). Maps the index
-    /// of each to the time until which no further repair begins.
+    /// For each body that is being repaired, or could not be repaired recently: the time until which no further repair
+    /// begins.
     pub(super) repairing: parking_lot::Mutex<BTreeMap<u64, Instant>>,
     pub(super) last_verdict: parking_lot::Mutex<Option<SnapshotVerdict>>,
     /// Limits the proposals in flight, with one permit for each byte.
     pub(super) proposed_bytes: Arc<Semaphore>,
-    /// For the metrics: how many bytes this node has defragmented, and how often that has failed.
     pub(super) rewritten_bytes: AtomicU64,
     pub(super) failed_rewrites: AtomicU64,
-    /// Keeps the leader from raising the *horizon* while it changes the voters. The horizon is the log index up to
-    /// which [`witnesses`] free all bodies, and whether it is safe depends on who the voters are.
+    /// Keeps the leader from raising the horizon while it changes the voters.
     pub(super) horizon_lock: Arc<tokio::sync::Mutex<()>>,
     /// On a witness: the bytes of the bodies that it keeps above the horizon, when they were last counted.
     pub(super) kept_bytes: AtomicU64,
     pub(super) leader: watch::Receiver<Option<NodeId>>,
-    /// The result of the last comparison of this replica's state with the others.
     pub(super) compared: Arc<parking_lot::Mutex<Comparison>>,
     pub(super) scrub: ScrubHandle,
     /// A member that has not responded for so long counts as dead.
     pub(super) silence_max: Duration,
-    /// A voter votes for no other node for so long after a message of the leader, and also after its own restart.
     pub(super) voter_lease: Duration,
 }
 
-/// The last request to create a snapshot of the tree, not counting scheduled snapshots. Its command contains the
-/// leader's *verdict*: whether memory and disks have room for the snapshot.
-///
-/// The leader may propose the same request twice, because mounts with write-behind must first send their queued
-/// changes. These mounts pause until the second proposal. A verdict can take long to compute, so the second proposal
-/// reuses the first verdict.
+/// The last request to create a snapshot of the tree, with its verdict. Scheduled snapshots do not count.
 #[derive(Clone)]
 pub(super) struct SnapshotVerdict {
     session: SessionId,
@@ -130,7 +111,6 @@ impl Replica {
         self.parts.own
     }
 
-    /// The leader, as this node knows it.
     pub fn leader(&self) -> watch::Receiver<Option<NodeId>> {
         self.leader.clone()
     }
@@ -148,7 +128,7 @@ impl Replica {
         }
     }
 
-    /// This node's term and id, if it leads. Otherwise the error for a request that only the leader can serve.
+    /// This node's term and id, if it leads.
     pub(super) fn leading(&self) -> Result<LeaderId, TryError> {
         enum Role {
             Leader(LeaderId),
@@ -157,11 +137,10 @@ impl Replica {
         }
 
         self.check_running()?;
-        // The closure only determines the role, because it runs under the lock of openraft's metrics. Building an error
-        // there would take that lock again, and could deadlock.
+        // The closure runs under the lock of openraft's metrics. Building an error there would take that lock again,
+        // and could deadlock.
         let role = self.parts.metrics.read(|metrics| {
-            // A vote is *committed* when its candidate has won. That alone does not show that this node leads, because
-            // a former leader still has its committed vote after a restart. So the role is checked too.
+            // A former leader still has its committed vote after a restart, so the role is checked too.
             let leads = metrics.state.is_leader() && metrics.vote.committed;
             if metrics.running_state.is_err() {
                 Role::Stopped
@@ -181,13 +160,11 @@ impl Replica {
         }
     }
 
-    /// The address of a member.
     pub fn address(&self, node: NodeId) -> Option<SocketAddr> {
         self.parts.peers.address_of(node)
     }
 
-    /// The error of a request that only the leader can serve. It tells the client to try `leader` next, unless that is
-    /// this node itself, or its address is unknown.
+    /// Tells the client to try `leader` next, unless that is this node itself, or its address is unknown.
     pub(super) fn not_leader(&self, leader: Option<NodeId>) -> TryError {
         let leader = leader.filter(|leader| *leader != self.parts.own);
         TryError::NotLeader { leader: leader.and_then(|node| Some((node, self.address(node)?))) }
@@ -202,14 +179,13 @@ impl Replica {
         }
     }
 
-    /// The error of a request after openraft has stopped. A reported failure is preferred to openraft's text, because
-    /// the error of a failed log names the file.
+    /// A reported failure is preferred to openraft's text, because the error of a failed log names the file.
     fn stopped(&self, fatal: &Fatal<Types>) -> TryError {
         self.check_running().err().unwrap_or_else(|| TryError::Stopped { why: fatal.to_string() })
     }
 }
 
-/// The leader that openraft's metrics name. They may still name this node when it no longer leads, which gives `None`.
+/// openraft's metrics may still name this node when it no longer leads, which gives `None`.
 pub(super) fn leader_of(metrics: &RaftMetrics<Types>) -> Option<NodeId> {
     metrics.current_leader.filter(|leader| *leader != metrics.id || metrics.state.is_leader())
 }

@@ -1,11 +1,4 @@
 //! What a server needs to answer a read: a state that is new enough, and the data of files.
-//!
-//! For example, a write has completed as entry 42, and a follower without a lease has applied only entry 40. It gets
-//! the index 42 from the leader's [`Replica::read_index`], waits with [`Replica::wait_applied`], and only then queries
-//! [`Replica::state`]. That order makes the read linearizable.
-//!
-//! The data of files is not in the state. It stays in the log, as the *body* of the entry that has written it. The
-//! state tells which bodies contain the data, and [`Replica::read_body`] reads them.
 
 use super::Replica;
 use crate::base::blocking::blocking;
@@ -30,8 +23,7 @@ impl Replica {
     /// that index is applied, and may then read.
     pub async fn read_index(&self) -> Result<LogIndex, TryError> {
         self.check_running()?;
-        // `leases` has an index while this leader's clock shows that no other node can have been elected. The leader
-        // then need not ask a majority.
+        // A trusted leader need not ask a majority.
         match self.parts.leases.read_index() {
             Some(index) => Ok(index),
             None => self.confirmed_index().await,
@@ -40,14 +32,12 @@ impl Replica {
 
     /// Like [`Replica::read_index`], but always asks a majority to confirm that this node leads.
     ///
-    /// openraft starts a round of heartbeats, and waits until a majority has responded to them, or to anything else
-    /// that was sent after this call began (`core/raft_core.rs`, `handle_get_linearizer`). Concurrent calls share their
-    /// heartbeats, and one majority serves all calls that began before it.
+    /// openraft waits until a majority has responded to anything that was sent after this call began
+    /// (`core/raft_core.rs`, `handle_get_linearizer`). Concurrent calls share their heartbeats.
     ///
-    /// A new leader may not know yet which entries of earlier terms are committed. Therefore openraft returns at least
-    /// the index of the leader's own first entry (its `ReadLogId::new`), so nothing is read before all entries of
-    /// earlier terms are applied. The same holds for a leader that has restarted, and has forgotten what was committed:
-    /// such a node never resumes its term, so it can lead only as a new leader.
+    /// openraft returns at least the index of the leader's own first entry (its `ReadLogId::new`), so nothing is read
+    /// before all entries of earlier terms are applied. That also covers a leader that has restarted, because such a
+    /// node never resumes its term.
     pub async fn confirmed_index(&self) -> Result<LogIndex, TryError> {
         self.check_running()?;
         let linearizer = unless_stopped(&self.parts.stop, self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await;
@@ -64,7 +54,6 @@ impl Replica {
         }
     }
 
-    /// The leases that this node has and gives.
     pub fn leases(&self) -> &Leases {
         &self.parts.leases
     }
@@ -74,12 +63,10 @@ impl Replica {
         self.parts.published.state()
     }
 
-    /// The latest events: the changes by path that `keelfs watch` prints.
     pub fn history(&self) -> &History {
         &self.parts.published.history
     }
 
-    /// The states that this node keeps for backups.
     pub fn views(&self) -> &Views {
         &self.parts.views
     }
@@ -94,15 +81,11 @@ impl Replica {
         self.parts.published.watch()
     }
 
-    /// The length of the body of entry `index`. `None`: this node's log lacks the body.
+    /// `None`: this node's log lacks the body.
     pub fn body_length(&self, index: LogIndex) -> Option<u32> {
         self.parts.log.body_length(index.0)
     }
 
-    /// `length` bytes from `offset` of the body of entry `index`, from this node's log.
-    ///
-    /// The future is boxed, and the function is never inlined, so that the future is not compiled again in each crate
-    /// that awaits it.
     #[inline(never)]
     pub fn read_body(&self, index: LogIndex, offset: u32, length: u32) -> BoxFuture<'_, Result<Bytes, StorageError>> {
         Box::pin(async move {
@@ -110,14 +93,12 @@ impl Replica {
                 return Ok(bytes);
             }
             let log = self.parts.log.clone();
-            // The inner result is the log's. The outer one is an error only if the task on the other thread has failed.
             let read = blocking(move || Ok(log.read_body(index.0, offset, length)));
             read.await.unwrap_or_else(|source| Err(StorageError::Io { operation: "read", file: "log".into(), source }))
         })
     }
 
-    /// Read a range of a file on another thread. The state describes such a range as a list of *pieces*, each a hole or
-    /// a part of a body. `None`: some piece cannot be read from this node's log.
+    /// Read a range of a file on another thread. `None`: some piece cannot be read from this node's log.
     pub async fn read_pieces(&self, pieces: Vec<Piece>) -> Option<Bytes> {
         let log = self.parts.log.clone();
         blocking(move || Ok(concatenate(&log, pieces))).await.unwrap_or(None)
@@ -132,7 +113,6 @@ impl Replica {
     }
 }
 
-/// Read the pieces of a file from the log, and join them. `None`: one of them cannot be read completely.
 fn concatenate(log: &Log, pieces: Vec<Piece>) -> Option<Bytes> {
     let mut bytes = Vec::new();
     for piece in pieces {

@@ -1,15 +1,6 @@
-//! How a node responds to the [messages] of other nodes.
-//!
-//! This is the receiving end of [`crate::transport::network`]. For example, a message with entries is decoded, checked
-//! against the free disk space, and passed to openraft. The response follows when the entries are durable. Most other
-//! kinds are passed to the module that owns their subject.
+//! How a node responds to the [messages] of other nodes. This is the receiving end of [`crate::transport::network`].
 //!
 //! Entries must reach openraft in the order of their arrival. All other messages are handled in any order.
-//!
-//! A response to the leader's entries, heartbeats or Raft snapshots is also a promise: this node elects no other leader
-//! for a fixed time. The node records that promise in [`Trust`](crate::leases::Trust) before it responds. While the
-//! promises of a majority last, no other node can be elected. The leader is then *trusted*, and answers reads by
-//! itself.
 
 use super::Replica;
 use crate::base::blocking::blocking;
@@ -40,17 +31,12 @@ const HEARTBEAT_WAIT: Duration = Duration::from_millis(400);
 /// A follower without readers applies so many entries at once, while entries keep coming.
 const APPLY_BATCH_ENTRIES: u64 = 16;
 
-/// Why a node refuses to vote while a leader may still be trusted
-/// ([`Trust::may_vote`](crate::leases::Trust::may_vote)).
 const MAY_NOT_VOTE_YET: &str = "this node does not vote yet: another leader may be trusted";
-/// Why a leader refuses to vote while it [gives way](crate::base::giving_way).
 const IS_QUIET: &str = "this node does not vote now: it lets the other nodes elect a leader without it";
 
 impl Replica {
-    /// Respond to a Raft message of a peer. Must be called in the order in which the messages of a connection arrive.
-    /// Raft's messages are those whose kind is below 64.
-    ///
-    /// The future is boxed, and the function is never inlined, so that calling crates do not compile the future again.
+    /// Respond to a message whose kind is below 64. Must be called in the order in which the messages of a connection
+    /// arrive.
     #[inline(never)]
     pub fn handle(&self, from: &Caller, message: Message) -> BoxFuture<'static, Message> {
         let replica = self.clone();
@@ -68,7 +54,6 @@ impl Replica {
         .boxed()
     }
 
-    /// Respond to any message of `node` except an append.
     async fn respond(&self, node: NodeId, message: Message) -> anyhow::Result<Message> {
         let kind = message.kind;
         let raft = &self.raft;
@@ -87,7 +72,6 @@ impl Replica {
             messages::TRANSFER => answer(kind, &self.accept_transfer(messages::header(&message)?).await?),
             messages::SNAPSHOT_BEGIN => {
                 let begin: messages::SnapshotBegin = messages::header(&message)?;
-                // The response will promise this leader that the node elects no other leader for a while.
                 leases.trust.renew_voter_lease(Vote::from(begin.vote).leader_id);
                 answer(kind, &self.installer.begin(raft, &self.parts, node, begin).await?)
             }
@@ -125,10 +109,7 @@ impl Replica {
                 let delay = self.parts.distances.beyond_majority(node, self.parts.own, &self.parts.voters());
                 messages::with_lease_delay(response, delay)
             }
-            // The leader asks a data node, which unlike a witness keeps all data, for the index of its newest Raft
-            // snapshot. If the leader wants a later index, the node may also begin a new Raft snapshot.
             messages::COVERED => answer(kind, &self.cover(messages::header(&message)?).await?),
-            // The leader tells a witness the index up to which it may free all bodies.
             messages::HORIZON => {
                 self.parts.retention.record_horizon(messages::header(&message)?);
                 answer(kind, &())
@@ -138,16 +119,13 @@ impl Replica {
         })
     }
 
-    /// Let openraft answer a request of the kind `VOTE` or `PRE_VOTE`.
     async fn vote(&self, kind: u8, request: VoteRequest) -> anyhow::Result<VoteAnswer> {
         let request = openraft::raft::VoteRequest {
             vote: request.vote.into(),
             last_log_id: request.last.map(log_id),
-            // A voter may break its promise to a leader only if that same leader transfers leadership. openraft checks
-            // that: this field must name the leader that it follows.
-            //
-            // The candidate's flag `transfer` is not enough. Its request may be a delayed one from the transfer of an
-            // earlier leader. So name the last leader that has itself told this node of a transfer.
+            // openraft breaks the voter lease only if this field names the leader that it follows. The candidate's flag
+            // `transfer` is not enough, because its request may be a delayed one from the transfer of an earlier
+            // leader.
             leadership_transfer_from: self.parts.leases.trust.handed_over().filter(|_| request.transfer),
         };
         let response = match kind {
@@ -161,7 +139,6 @@ impl Replica {
         })
     }
 
-    /// Handle the leader's message that it transfers leadership, to this node or to another one.
     async fn accept_transfer(&self, Transfer { from, to, last }: Transfer) -> anyhow::Result<Transferred> {
         let from = Vote::from(from);
         // The leader has ended its leases, so this node may now vote for the successor.
@@ -171,7 +148,6 @@ impl Replica {
         Ok(Transferred::Accepted)
     }
 
-    /// Read bodies for a peer. Those that turn out to be damaged appear in this node's status.
     async fn serve_bodies(&self, indexes: Vec<u64>) -> anyhow::Result<Message> {
         let log = self.parts.log.clone();
         let published = self.parts.published.clone();
@@ -185,9 +161,8 @@ impl Replica {
     /// Whether this follower may ignore the commit index of a request, and apply the committed entries later.
     ///
     /// Applying and publishing entries one by one costs much more than doing so in batches. A follower's state must be
-    /// up to date only while a request waits for it, or while the follower answers reads under a lease. Otherwise the
-    /// follower ignores commit indexes until [`APPLY_BATCH_ENTRIES`] entries can be applied at once. Cost: if the
-    /// cluster loses its majority meanwhile, this node's state may lack up to one batch of committed entries.
+    /// up to date only while a request waits for it, or under a lease. Cost: if the cluster loses its majority
+    /// meanwhile, this node's state may lack up to one batch of committed entries.
     pub(crate) fn may_apply_later(&self, request: &AppendRequest) -> bool {
         let Parts { published, leases, .. } = &*self.parts;
         let (Some(commit), Some(last)) = (request.leader_commit, request.entries.last()) else { return false };
@@ -204,13 +179,11 @@ impl Replica {
     fn append(&self, purpose: Purpose, message: &Message) -> BoxFuture<'static, anyhow::Result<Message>> {
         let raft = self.raft.clone();
         let disks = self.parts.disks.clone();
-        // For monitoring and clients: some leader is within reach.
         self.parts.peers.record_leader_message();
         let mut request = match messages::append_request(message) {
             Ok(request) => request,
             Err(e) => return ready(Err(e.into())).boxed(),
         };
-        // The response will promise this leader that the node elects no other leader for a while.
         self.parts.leases.trust.renew_voter_lease(request.vote.leader_id);
 
         let contents = if message.body.is_empty() { EntryContents::OnlyCommands } else { EntryContents::WithBodies };
@@ -218,8 +191,8 @@ impl Replica {
             return ready(Ok(appended(AppendAnswer::Full, disks.report()))).boxed();
         };
 
-        // Entries come only on the connection for appends. A request on another connection is a heartbeat, which needs
-        // no order, and so bypasses the append queue.
+        // Entries come only on the connection for appends. A heartbeat needs no order, and so bypasses the append
+        // queue.
         let parts = self.parts.clone();
         let is_heartbeat = purpose != Purpose::Append;
         if is_heartbeat {
@@ -241,9 +214,6 @@ impl Replica {
             // The space stays reserved until the entries are durable.
             let _reservation = reservation;
             let result = result.await?;
-            // A node with a lease answers reads by itself. So the leader shows a change only when that node has *heard*
-            // the entry: the node and its clients no longer use the answers that the entry outdates. The response
-            // reports which entries this node has heard, which saves a separate request.
             let lease_report = if result.is_ok() { parts.leases.carried_report() } else { None };
             Ok(messages::with_report(appended(result.into(), disks.report()), lease_report))
         }
@@ -251,7 +221,7 @@ impl Replica {
     }
 }
 
-/// About how much disk space the entries of a request need. `message` is the encoded request.
+/// About how much disk space the entries of a request need.
 fn bytes_on_disk(message: &Message, request: &AppendRequest) -> u64 {
     match request.entries.len() {
         0 => 0,

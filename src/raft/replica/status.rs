@@ -28,7 +28,6 @@ impl Replica {
             snapshot: metrics.snapshot.map_or(0, |id| id.index),
             purged: metrics.purged.map_or(0, |id| id.index),
             log_bytes: self.parts.log.bytes_on_disk(),
-            // The result of the last comparison of this state's hash with those of the peers.
             compared: self.compared.lock().clone(),
             scrub: self.scrub.status(&self.parts),
             free_bytes: self.parts.disks.free_space().free,
@@ -47,9 +46,8 @@ impl Replica {
         self.parts.published.applied().min(LogIndex(durable))
     }
 
-    /// Whether this node has been in contact with a working leader within this time. A follower must have received a
-    /// message of a leader, and a leader must have had responses of a majority. A leader with a slow disk counts as
-    /// working, because it continues to send and respond.
+    /// Whether this node has been in contact with a working leader within this time. A leader must have had responses
+    /// of a majority. A leader with a slow disk counts as working.
     pub fn hears_leader(&self, within: Duration) -> bool {
         let metrics = self.parts.metrics.now();
         if !metrics.state.is_leader() {
@@ -70,7 +68,6 @@ impl Replica {
     /// The cluster time now, if this node leads: the stamp that a proposal would get.
     pub fn cluster_time(&self) -> Option<ClusterTime> {
         let leader = self.leading().ok()?;
-        // A deliberate bug for the simulation: with the wall clock as cluster time, a wrong clock expires files early.
         if bugs::is_enabled(Bug::WallClockExpiry) {
             return Some(clock::from_wall(clock::wall()));
         }
@@ -87,9 +84,8 @@ impl Replica {
         self.parts.peers.addresses()
     }
 
-    /// Request a pass of the scrub, which reads and verifies everything that is stored here, now and at full speed.
-    /// Without `repair`, the pass only reports damage. Returns the number of the pass: the pass is done when the
-    /// counter [`crate::ScrubStatus::demand_done`] has reached that number. `None`: too many passes are waiting.
+    /// Request a pass of the scrub at full speed. The pass is done when [`crate::ScrubStatus::demand_done`] has reached
+    /// the returned number. `None`: too many passes are waiting.
     pub fn scrub(&self, repair: bool) -> Option<u64> {
         self.scrub.request_pass(repair)
     }
@@ -103,11 +99,9 @@ impl Replica {
         }
     }
 
-    /// Leader only: the bytes that the leader can promise to mounts with write-behind. Such a mount confirms a write to
-    /// its program before sending it, so the space must be promised in advance.
-    ///
-    /// Unlike [`Replica::writable_bytes`], these bytes must also fit on the *witnesses*, the nodes that vote and
-    /// normally keep no data of files. A witness has to keep that data if another node fails.
+    /// Leader only: the bytes that the leader can promise to mounts with write-behind. Unlike
+    /// [`Replica::writable_bytes`], they must also fit on the witnesses, which have to keep the data if another node
+    /// fails.
     pub fn reservable_bytes(&self) -> u64 {
         // As in `writable_bytes`, the proposals that are not in the log yet are not subtracted.
         let bytes_in_flight = 0;

@@ -1,14 +1,10 @@
 //! A follower watches its leader, and starts an early election when the leader's process has ended.
 //!
-//! After each message of the leader, a voter votes for no other node for a fixed time, the
-//! [*voter lease*](crate::leases::Trust). Reads under leases are safe only because of that. When the voter lease has
-//! ended, openraft waits for a further election timeout, in case the leader is only slow.
+//! When the [voter lease](crate::leases::Trust) has ended, openraft waits for a further election timeout, in case the
+//! leader is only slow. But a leader whose machine refuses connections, or runs a new process, has ended. Then the
+//! voters campaign as soon as the voter lease has ended, one after the other.
 //!
-//! But a leader whose machine refuses connections, or runs a new process, has ended. Then the voters campaign as soon
-//! as the voter lease has ended. They take turns. *Witnesses*, which keep only recent file data, come last.
-//!
-//! A mistaken campaign deposes no working leader. Each campaign begins with a *pre-vote*, which asks the voters whether
-//! they would elect this node, and raises no term. A voter that still hears from a leader says no.
+//! A mistaken campaign deposes no working leader, because it begins with a pre-vote.
 
 use crate::base::payload::MembersAt;
 use crate::base::settings::Timing;
@@ -21,14 +17,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, sleep_until};
 
-/// Watch the leader until the replica stops.
 pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> ! {
     // The time between the campaigns of two voters. It is enough for an election, and for the voter lease to end on
     // the voters that have received the leader's last message a little later.
     let turn = timing.heartbeat / 2;
-    // `election_max` is both the longest election timeout and the length of the voter lease.
     let voter_lease = timing.election_max;
-    // A new process may not campaign until a majority has checked and admitted it.
     parts.admission.admitted().await;
 
     // This loop polls, so that the leader's messages need not wake it. That hardly delays a campaign: this node must
@@ -40,8 +33,6 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> ! {
         };
         let is_still_silent = || last_message_of_leader(&parts) == Some((leader, last_message_at));
 
-        // Sleep until this node may campaign, if the leader sends nothing more. Even the first turn begins a little
-        // after the end of the voter lease.
         let first_turn = last_message_at + voter_lease + turn / 4;
         let own_turn = first_turn + turn * voters_before(&parts, leader.node_id);
         sleep_until(own_turn.into()).await;
@@ -56,7 +47,7 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> ! {
             // Fails only if Raft has stopped.
             let _ = raft.trigger().elect(with_pre_vote).await;
         }
-        // Pause before the next check, so that an election has time to end.
+        // An election needs time to end.
         sleep(timing.election_max).await;
     }
 }
@@ -66,7 +57,6 @@ fn last_message_of_leader(parts: &Parts) -> Option<(LeaderId, Instant)> {
     // The vote is read each time: a node that has voted for a successor meanwhile must not campaign against it.
     let vote = parts.metrics.read(|metrics| metrics.vote);
     let (leader, arrived_at) = parts.leases.trust.last_request()?;
-    // openraft calls a vote committed once its candidate is known to have won.
     let is_followed = vote.committed && vote.leader_id == leader;
     (is_followed && leader.node_id != parts.own).then_some((leader, arrived_at))
 }
@@ -83,8 +73,7 @@ async fn has_ended(parts: &Parts, node: NodeId, last_message_at: Instant, timing
     if refuses_connections(parts, node, timing.heartbeat).await {
         return true;
     }
-    // The admission records when each node's latest process has first connected. If that was after the last message,
-    // the node has restarted, and the process that led is gone.
+    // If a new process has first connected after the last message, the process that led is gone.
     parts.admission.appeared(node).is_some_and(|first_connected_at| first_connected_at > last_message_at)
 }
 

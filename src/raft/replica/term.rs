@@ -1,13 +1,5 @@
-//! The cluster time at which a leader's term begins.
-//!
-//! Files expire by the *cluster time*, a monotonic clock that only leaders advance. A leader writes that time into each
-//! entry that it proposes, as the entry's *stamp*. Usually a new leader continues from the last stamp that it has
-//! applied. But if all nodes have had no power for an hour, that stamp is an hour old, and files would expire an hour
-//! late.
-//!
-//! Only wall clocks run during such a *downtime*, and one wrong clock must not expire files early. So the leader asks
-//! each voter what the cluster time would be by now ([`crate::members::downtime`]), and continues from the latest time
-//! that a majority confirms. If the leader has seen a stamp a moment ago, there was no downtime, and it does not ask.
+//! The cluster time at which a leader's term begins: the last applied stamp, plus the
+//! [downtime](crate::members::downtime) that a majority confirms.
 
 use super::Replica;
 use crate::base::types::LeaderId;
@@ -23,33 +15,28 @@ use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long the voters may take to respond.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// How long the remaining voters may take after a majority has responded. Their responses are worth a short wait,
 /// because they may form another majority that confirms a later time.
 const MORE_TIME: Duration = Duration::from_millis(200);
 
 impl Replica {
-    /// Set the clock from which this node stamps entries in the term of `leader`, which is this node. Must be called
-    /// before each stamp, but does its work only once in a term.
+    /// Set the clock for the term of `leader`, which is this node. Must be called before each stamp, but does its work
+    /// only once in a term.
     pub(super) async fn start_clock_once(&self, leader: LeaderId) -> Result<(), TryError> {
         if self.clock.has_begun(leader.term) {
             return Ok(());
         }
         let _one_at_a_time = self.beginning.lock().await;
-        // Another proposal may have set the clock while this one waited for the lock.
         if self.clock.has_begun(leader.term) {
             return Ok(());
         }
         self.wait_for_own_entry(leader).await?;
         let confirmed = match self.parts.published.last_stamp() {
-            // There was only a failover, so there is no downtime to ask for.
             Some(last) if self.parts.downtime.has_just_seen(last.term) => None,
             Some(last) => self.time_of_majority(last.term).await,
-            // No entry has a stamp yet.
             None => None,
         };
-        // The term begins at the time of the last stamp, unless a majority has confirmed a later time.
         let applied = self.parts.published.state().cluster_time();
         let time = confirmed.map_or(applied, |confirmed| confirmed.max(applied));
         let passed = Duration::from_nanos(time.0 - applied.0);
@@ -77,12 +64,8 @@ impl Replica {
         }
     }
 
-    /// The latest cluster time that a majority of the voters confirms. For example, three voters that report 10, 20 and
-    /// 30 confirm 20. `None`: too few voters know the time.
-    ///
-    /// `term` is the term of the last stamp. A voter computes the time from the newest stamp that it has recorded, and
-    /// only if that stamp is of `term`. The cluster time may have stood still between two terms, so a stamp of an
-    /// earlier term could give a time that is too far ahead.
+    /// The latest cluster time that a majority of the voters confirms. `term` is the term of the last stamp. `None`:
+    /// too few voters know the time.
     async fn time_of_majority(&self, term: u64) -> Option<ClusterTime> {
         let Parts { own, peers, downtime, .. } = &*self.parts;
         let voters = self.parts.voters();
@@ -99,7 +82,6 @@ impl Replica {
             times.insert(*own, time);
         }
         let confirmed = |times: &BTreeMap<NodeId, ClusterTime>| voters.reached(|node| times.get(&node).copied());
-        // Collect responses until all have arrived, or until the deadline.
         while let Ok(Some(answer)) = tokio::time::timeout_at(deadline.into(), answers.next()).await {
             if let Some((node, time)) = answer {
                 times.insert(node, time);

@@ -1,8 +1,4 @@
 //! Transfers leadership to another voter, for example before the leader is removed.
-//!
-//! The holder of a [lease](crate::leases) answers reads from memory, and would not hear of a new leader's changes in
-//! time. So the leader chooses a successor, waits until the leases that it has given have ended, and only then has
-//! openraft make the successor campaign.
 
 use super::Replica;
 use super::succession::refuses_connections;
@@ -12,7 +8,6 @@ use keelfs_protocol::TryError;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a transfer of leadership may take.
 const TRANSFER_TIME: Duration = Duration::from_secs(3);
 /// How often a stopping leader checks whether the other voters have stopped too.
 const STOPPED_INTERVAL: Duration = Duration::from_millis(50);
@@ -22,10 +17,8 @@ impl Replica {
     /// their votes: after a failed transfer, changes would wait for an election timeout.
     pub async fn wait_for_restarted_voters(&self) {
         let voters = self.parts.voters().all();
-        // A restarted voter may have been the leader, and has forgotten which leases it gave. They all end within the
-        // time `voter_lease`, so the voter waits that long before it votes.
-        //
-        // The time of the restart is not known here. So count from the first connection of the voter's new process.
+        // A restarted voter casts no vote for one voter lease. The time of the restart is not known here, so count from
+        // the first connection of the voter's new process.
         let last_start = voters.into_iter().filter_map(|node| self.parts.admission.appeared(node)).max();
         if let Some(last) = last_start {
             tokio::time::sleep_until((last + self.voter_lease).into()).await;
@@ -54,12 +47,6 @@ impl Replica {
 
     /// Transfer leadership to the best voter that `eligible` accepts. Returns the new leader, or `None` if the transfer
     /// has failed.
-    ///
-    /// The voter must have responded within `silence_max`. Among such voters, the preferences are, in this order:
-    ///
-    /// 1. A voter with disk space.
-    /// 2. A data node rather than a witness.
-    /// 3. A near voter that lags little.
     pub(super) async fn transfer_to_one_of(&self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         // A node with space is preferred, because a leader without space would transfer leadership again.
         let with_space =
@@ -75,7 +62,7 @@ impl Replica {
         }
     }
 
-    /// Wait until all leases that this leader has given have ended, and then ask openraft to transfer leadership.
+    /// The transfer begins only when all leases that this leader has given have ended.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), TryError> {
         // A leader that has begun to end its leases gives no more in this term. So the transfer has a task of its own,
         // and goes on even if the caller gives up.

@@ -29,7 +29,6 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) type Addresses = BTreeMap<NodeId, NodeAddress>;
 
-/// Load the newest Raft snapshot, and create the parts around its state. Also returns the Raft snapshot's metadata.
 pub(super) async fn create_parts(
     own: Identity,
     node: NodeId,
@@ -41,16 +40,11 @@ pub(super) async fn create_parts(
     let log_failure = failure.clone();
     log.on_failure(Box::new(move |error| log_failure.report(ReplicaFailure::Storage(error))));
 
-    // `peers`, the connections to the other nodes, must exist before the Raft snapshot is loaded, because a damaged
-    // snapshot is fetched from a peer. The connections in turn need `admission`, which checks in each handshake that
-    // the other node's disk was not emptied, and is no old copy.
+    // `peers` must exist before the Raft snapshot is loaded, because a damaged snapshot is fetched from a peer.
     let admission = Arc::<AdmissionControl>::default();
-    // All parts share this handle for openraft's metrics. It is connected to openraft later, when that has started.
     let metrics = admission.metrics.clone();
     let peers = Arc::new(Peers::new(own, members, admission.clone(), metrics.clone()));
 
-    // A voter that has heard from a leader votes for no other node for the time `voter_lease`, and the leader's leases
-    // rely on that. A restarted voter has forgotten when it last heard from a leader, so it waits for all of that time.
     let voter_lease = timing.election_max;
     // A node that follows a leader stores a vote for that leader, even if it took no part in the election. So a node
     // without a stored vote has never followed a leader, and need not wait.
@@ -62,13 +56,10 @@ pub(super) async fn create_parts(
     let (loaded, state) = load(&log, &peers, &retention).await.context("cannot load the newest snapshot")?;
     let published = Arc::new(Published::new(state));
     let leases = Leases::new(trust, published.clone(), log.state().last);
-    // The log may still have entries that the Raft snapshot covers. Purge them if one is damaged, or if they contradict
-    // the Raft snapshot, as after a crash between installing a peer's Raft snapshot and purging the log.
     if let Some(snapshot) = loaded.last_log_id.map(entry_id) {
         entries::purge_unusable(&log, snapshot).await.context("cannot purge the log")?;
     }
-    // The state records the starts of all nodes. From now on, the admission checks each connecting node against these
-    // records. `set` cannot fail, because this is the first call on a new cell.
+    // From now on, the admission checks each connecting node against the state.
     let _ = admission.published.set(published.clone());
 
     let parts = Arc::new(Parts {
@@ -97,8 +88,7 @@ pub(super) async fn create_parts(
     Ok((parts, loaded))
 }
 
-/// Load the newest Raft snapshot. If it is damaged, and the log no longer has the entries to rebuild the state,
-/// [`snapshot::load`] fails with `Damaged`. The Raft snapshot is then replaced with the state of a peer.
+/// Load the newest Raft snapshot, or the state of a peer if that snapshot is damaged.
 async fn load(log: &Log, peers: &Arc<Peers>, retention: &Retention) -> io::Result<(SnapshotMeta, State)> {
     let load_from_disk = || {
         let log = log.clone();
@@ -114,7 +104,6 @@ async fn load(log: &Log, peers: &Arc<Peers>, retention: &Retention) -> io::Resul
         },
         Ok(loaded) => loaded,
     };
-    // Without a snapshot, the node begins with an empty state.
     let Some((meta, state)) = loaded else { return Ok(Default::default()) };
     Ok((meta.snapshot_meta().map_err(io_error)?, state))
 }

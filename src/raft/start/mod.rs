@@ -1,13 +1,5 @@
-//! How a replica is started.
-//!
-//! A start has three steps:
-//!
-//! 1. Load the newest Raft snapshot, and create the components that all tasks share ([`components`]).
-//! 2. Start openraft, which replays the committed entries after the Raft snapshot.
-//! 3. Spawn the background [`tasks`], which run until the replica stops.
-//!
-//! The node does not take part in elections yet when the start returns. One of the tasks first asks the other members
-//! to [admit](crate::members::admission) this process: to check that its disk was not emptied, and is no old copy.
+//! How a replica is started. The node takes part in elections only later, after its
+//! [admission](crate::members::admission).
 
 mod components;
 mod tasks;
@@ -38,8 +30,7 @@ use tokio::sync::{Mutex, Semaphore, watch};
 impl Replica {
     /// Load the newest Raft snapshot, replay the entries after it that are known to be committed, and start Raft.
     ///
-    /// `members` gives the addresses of the nodes, which are used until this node knows a membership. `timing` has the
-    /// durations of heartbeats and elections, and `tuning` says when to write Raft snapshots and how much log to keep.
+    /// The addresses in `members` are used until this node knows a membership.
     pub async fn start_tuned<A: Into<NodeAddress>>(
         own: Identity,
         log: Log,
@@ -51,8 +42,8 @@ impl Replica {
         Replica::start_boxed(own, log, members, timing, tuning).await
     }
 
-    /// Wraps [`Replica::assemble`] in a function that is not generic, and returns a boxed future. Otherwise each crate
-    /// that starts a replica would compile all of openraft's tasks again.
+    /// This function is not generic, and returns a boxed future. Otherwise each crate that starts a replica would
+    /// compile all of openraft's tasks again.
     #[inline(never)]
     fn start_boxed(
         own: Identity,
@@ -64,7 +55,6 @@ impl Replica {
         Box::pin(Replica::assemble(own, log, members, timing, tuning))
     }
 
-    /// The three steps of a start.
     async fn assemble(
         own: Identity,
         log: Log,
@@ -73,19 +63,16 @@ impl Replica {
         tuning: Tuning,
     ) -> anyhow::Result<Replica> {
         let node = own.node.context("a replica needs a node id")?;
-        // `start` identifies this start of the node to the other members, among other things by a random number, `run`.
         let start = own.start;
         let (parts, loaded) = create_parts(own, node, log, members, timing).await?;
         let saved_damage = load_damage(&parts.log).await;
         let raft = start_raft(&parts, loaded, timing).await?;
 
         let (report_leader, leader) = watch::channel(None);
-        // A task compares the hash of this node's state with those of the peers, and puts the result here for `status`.
         let last_comparison = Arc::default();
         spawn_tasks(&raft, &parts, start.run, timing, tuning, Arc::clone(&last_comparison));
         tokio::spawn(watch_raft(raft.server_metrics(), report_leader, parts.clone()));
 
-        // `ReplicaInner` describes each field. Most are counters, caches and locks, which begin empty.
         let inner = ReplicaInner {
             start,
             clock: Clock::default(),
@@ -106,9 +93,7 @@ impl Replica {
             leader,
             compared: last_comparison,
             scrub: scrub::start(raft.clone(), parts.clone(), tuning.scrub_bytes_per_second, saved_damage),
-            // A member that is silent for two of the longest election timeouts counts as dead.
             silence_max: timing.election_max * 2,
-            // For so long, a voter that has heard from a leader votes for no other node.
             voter_lease: timing.election_max,
             raft,
             parts,
@@ -117,8 +102,7 @@ impl Replica {
     }
 }
 
-/// Start openraft with our network, log storage and state machine. `loaded` describes the Raft snapshot from which the
-/// published state was loaded.
+/// `loaded` describes the Raft snapshot from which the published state was loaded.
 async fn start_raft(parts: &Arc<Parts>, loaded: SnapshotMeta, timing: Timing) -> anyhow::Result<Raft> {
     let config = config(timing)?;
     let network = Network(parts.clone());

@@ -1,20 +1,4 @@
 //! The background tasks of a replica, which begin when openraft has started, and run until the replica stops.
-//!
-//! | task | what it does |
-//! |---|---|
-//! | [`Housekeeping`] | writes Raft snapshots, purges the log, and reclaims disk space |
-//! | [`compare`] | compares the hash of this node's state with those of the peers |
-//! | [`dead_bodies`] | frees the data of deleted files if this node is too full to catch up |
-//! | [`join_elections`] | enables elections when the members have admitted this process |
-//! | [`downtime`](crate::members::downtime) | records the last cluster time, to count the time without a leader |
-//! | [`connectivity`](crate::members::connectivity) | probes the links to the other members |
-//! | `send_announcements` | as the leader, tells the nodes with a [lease](crate::leases) how far they may apply |
-//! | `keep_lease` | as a follower, keeps a lease from the leader while this node serves reads |
-//! | `run_previews` | applies entries early to a copy of the state, to learn which cached answers they outdate |
-//! | [`succession`] | starts an early election when the leader's process has ended |
-//! | [`hung_disk`] | warns if the disk hangs, and then transfers leadership |
-//! | [`bad_links`] | as the leader, gives way if its links to a majority only half work |
-//! | [`watch_raft`] | publishes who leads, and reports a failure of openraft |
 
 use crate::base::errors::ReplicaFailure;
 use crate::base::settings::{Timing, Tuning};
@@ -31,8 +15,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Spawn all tasks but [`watch_raft`]. `run` is the random number that identifies this start of the node. [`compare`]
-/// stores its results in `last_comparison`.
+/// Spawn all tasks but [`watch_raft`]. `run` is the random number that identifies this start of the node.
 pub(super) fn spawn_tasks(
     raft: &Raft,
     parts: &Arc<Parts>,
@@ -59,10 +42,7 @@ pub(super) fn spawn_tasks(
     spawn(raft, parts, move |_, parts| bad_links::run(parts, timing));
 }
 
-/// Let this node take part in elections once a majority has checked and *admitted* this process. openraft starts with
-/// elections turned off, because a node whose disk was emptied, or is an old copy, has forgotten its votes. Afterwards,
-/// the task keeps introducing the process to the members: if the node was removed, the process learns that from their
-/// rejection.
+/// Enable elections once a majority has admitted this process.
 async fn join_elections(raft: Raft, parts: Arc<Parts>) {
     let Parts { own, peers, admission, .. } = &*parts;
     match admission.ask_for_admission(peers, *own).await {
@@ -74,7 +54,6 @@ async fn join_elections(raft: Raft, parts: Arc<Parts>) {
     }
 }
 
-/// Run a task until the replica stops.
 fn spawn<T: Future<Output: Send> + Send + 'static>(
     raft: &Raft,
     parts: &Arc<Parts>,
@@ -83,14 +62,13 @@ fn spawn<T: Future<Output: Send> + Send + 'static>(
     tokio::spawn(parts.stop.clone().run_until_cancelled_owned(task(raft.clone(), parts.clone())));
 }
 
-/// Follow openraft's status: send each change of the leader to `leader`, and report a failure if openraft ends by
-/// itself.
+/// Send each change of the leader to `leader`, and report a failure if openraft ends by itself.
 pub(super) async fn watch_raft(mut role: RoleMetrics, leader: watch::Sender<Option<NodeId>>, parts: Arc<Parts>) {
     loop {
         let current = {
             let role = role.borrow_and_update();
             // openraft takes `current_leader` from the stored vote alone. That vote may still name this node when it no
-            // longer leads, for example after its removal. No leader is known then.
+            // longer leads, for example after its removal.
             role.current_leader.filter(|node| *node != role.id || role.state.is_leader())
         };
         let has_changed = leader.send_if_modified(|known| std::mem::replace(known, current) != current);
@@ -102,14 +80,12 @@ pub(super) async fn watch_raft(mut role: RoleMetrics, leader: watch::Sender<Opti
         }
         match parts.stop.run_until_cancelled(role.changed()).await {
             Some(Ok(())) => {}
-            // The channel is closed, so openraft has ended, although the replica was not stopped. openraft has put the
-            // reason into its metrics before.
+            // openraft has ended by itself, and has put the reason into its metrics before.
             Some(Err(_)) if !parts.stop.is_cancelled() => {
                 let why = parts.metrics.now().running_state.err().map(|fatal| fatal.to_string());
                 leader.send_replace(None);
                 return parts.failure.report(ReplicaFailure::Raft(why.unwrap_or_else(|| "raft has ended".into())));
             }
-            // The replica was stopped.
             _ => return,
         }
     }

@@ -1,16 +1,10 @@
 //! Replaces damaged entries of the log with the copies of peers.
 //!
-//! Damage shows at two times. When a starting node opens its log, entries in the middle may be unreadable, and
-//! [`supply`] fetches copies for that *gap*. Later, a read may find a wrong checksum, and calls [`repair`]. In both
-//! cases the peer responds with [`serve`].
+//! When a starting node opens its log, entries in the middle may be unreadable, and [`supply`] fetches copies for that
+//! *gap*. Later, a read may find a wrong checksum, and calls [`repair`].
 //!
 //! A peer sends only entries that it has applied, so every copy is committed. The log accepts a copy only if it has the
 //! id of the damaged entry. If that id is unreadable too, the copy must fit the entries before and after it.
-//!
-//! A starting node needs no copies of damaged entries that its Raft snapshot covers: [`purge_unusable`] removes them.
-//!
-//! This file fetches whole entries: the command, and the *body* with its file data. [`crate::repair::bodies`] fetches
-//! bodies alone, also those of purged entries.
 
 use crate::base::blocking::{blocking, durable, io_error};
 use crate::base::published::Published;
@@ -29,11 +23,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long one response may take.
 const FETCH_TIME: Duration = Duration::from_secs(5);
 /// For how long the peers are asked again if none sends the entries. The peers may be starting too.
 pub const PATIENCE: Duration = Duration::from_secs(15);
-/// How often they are asked.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// The most bytes of commands and bodies in one response. The commands travel in the header of a message, whose size is
 /// limited.
@@ -54,11 +46,11 @@ pub fn serve(log: &Log, published: &Published, range: Range<u64>) -> io::Result<
 
 /// Fetch copies for a gap in the log, from the peer that has most of them. The result may be incomplete, or empty.
 ///
-/// `range` includes the first entry after the gap: if the entries 7 and 8 are unreadable, it is `7..10`. The log has
-/// entry 9 intact, and uses its copy only for a comparison. So a result without that copy is complete too.
+/// `range` includes the first intact entry after the gap. The log uses its copy only for a comparison, so a result
+/// without that copy is complete too.
 ///
 /// The log is not open yet, and it contains the membership. So the caller passes the `members` that the node remembers
-/// elsewhere. This blocks, and must be called within a runtime, on a thread that may block.
+/// elsewhere. This must be called within a runtime, on a thread that may block.
 pub fn supply<P: Into<NodeAddress> + Clone>(
     own: &Identity,
     members: &BTreeMap<NodeId, P>,
@@ -79,7 +71,7 @@ pub fn supply<P: Into<NodeAddress> + Clone>(
                     Err(e) => why = format!("node {node}: {e}"),
                 }
             }
-            // `range` ends with the intact entry after the gap, so the gap's own last entry is `range.end - 2`.
+            // The gap's own last entry is `range.end - 2`.
             let is_complete = best.last().is_some_and(|last| last.id.index + 2 >= range.end);
             if is_complete || Instant::now() >= deadline {
                 if best.is_empty() {
@@ -116,8 +108,8 @@ async fn fetch(peers: &Peers, node: NodeId, address: SocketAddr, range: Range<u6
     }
 }
 
-/// Replace a damaged entry with an intact copy. If no peer has one, the peers are asked again for the time `patience`.
-/// If that fails too, the error is `damage`, with the reason added.
+/// Replace a damaged entry with an intact copy, asking the peers for the time `patience`. If that fails, the error is
+/// `damage`, with the reason added.
 pub async fn repair(parts: &Parts, index: u64, damage: &StorageError, patience: Duration) -> Result<(), StorageError> {
     let deadline = Instant::now() + patience;
     loop {
@@ -132,7 +124,7 @@ pub async fn repair(parts: &Parts, index: u64, damage: &StorageError, patience: 
     }
 }
 
-/// Ask each peer once for a copy of the entry, and store the first good one. Returns its sender, or why there is none.
+/// Returns the sender of the stored copy, or why there is none.
 async fn try_once(parts: &Parts, index: u64) -> Result<NodeId, String> {
     let Parts { log, peers, .. } = parts;
     if log.entry_id(index).is_none() {
@@ -156,10 +148,9 @@ async fn try_once(parts: &Parts, index: u64) -> Result<NodeId, String> {
     Err(why)
 }
 
-/// Store a peer's copy of an entry. Returns `false` if it is not a copy of the entry that the log contains.
+/// Returns `false` if this is not a copy of the entry that the log contains.
 async fn replace(log: &Log, entry: Entry) -> io::Result<bool> {
     let reader = log.clone();
-    // The entry moves to the blocking thread, and comes back if the log accepts it.
     let accepted = blocking(move || Ok(reader.accepts_entry(&entry).map_err(io_error)?.then_some(entry)));
     let Some(entry) = accepted.await? else { return Ok(false) };
     durable(|done| log.repair_entry(entry, done)).await?;
@@ -193,8 +184,8 @@ pub async fn purge_unusable(log: &Log, snapshot_end: EntryId) -> io::Result<()> 
     durable(|done| log.purge(snapshot_end, done)).await
 }
 
-/// The damage of the first entry before `end` whose header or command is damaged. Other errors, such as a failed read,
-/// give `None`: whoever reads those entries later reports them.
+/// Looks only at the headers and commands of the entries before `end`. Other errors, such as a failed read, give
+/// `None`: whoever reads those entries later reports them.
 fn first_damage(log: &Log, end: u64) -> Option<StorageError> {
     let with_bodies = false;
     let mut from = 0;
@@ -210,7 +201,6 @@ fn first_damage(log: &Log, end: u64) -> Option<StorageError> {
     }
 }
 
-/// A copy of the error `damage`, with the reason why it could not be repaired.
 pub fn unrepaired(damage: &StorageError, why: &str) -> StorageError {
     let mut damage = damage.duplicate();
     if let StorageError::Damaged { what, .. } = &mut damage {

@@ -1,10 +1,8 @@
 //! Staggered Raft snapshots, so that the nodes are not all slowed down at once.
 //!
 //! All nodes have the same log, so a snapshot is due on all of them at the same entry. To write a large one, each node
-//! waits for its *slot* of time, which is as long as a snapshot takes on a busy machine. For example, with five members
-//! and a million inodes, each follower has 20 s in every 100 s. Slots follow from cluster time, which is the same on
-//! all nodes, so they need no messages. The leader does not use its slot, but waits until all followers have had
-//! theirs.
+//! waits for its *slot* of time, which is as long as a snapshot takes on a busy machine. Slots follow from cluster
+//! time, so they need no messages. The leader does not use its slot, but waits until all followers have had theirs.
 //!
 //! Cost: a snapshot is delayed by up to one round of slots, so a restart may have more entries to replay.
 
@@ -14,14 +12,12 @@ use std::time::Duration;
 /// A slot lasts one second for each so many inodes. With fewer inodes, the slots have no length, and no node waits.
 const INODES_PER_SECOND: u64 = 50_000;
 
-/// What decides when it is this node's slot.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
     /// The position of this node among the members, from 0.
     pub rank: u64,
     pub members: u64,
     pub leads: bool,
-    /// The number of inodes in the state.
     pub inodes: u64,
 }
 
@@ -33,15 +29,14 @@ impl Schedule {
         // followers have had a whole slot. The leader begins then, and so does a follower that has missed its slot
         // because cluster time stands still.
         let longest_wait = slot * (self.members + 1) as u32;
-        // If the slots have no length, `longest_wait` is zero, so a small state always returns here.
         if waited >= longest_wait {
             return true;
         }
         !self.leads && self.is_own_slot(now, slot)
     }
 
-    /// Whether `now` is in the first half of this node's slot. A snapshot that begins later would mostly run in the
-    /// next node's slot. `slot` must not be zero.
+    /// Only the first half of the slot counts. A snapshot that begins later would mostly run in the next node's slot.
+    /// `slot` must not be zero.
     fn is_own_slot(self, ClusterTime(now): ClusterTime, slot: Duration) -> bool {
         let slot_ns = slot.as_nanos() as u64;
         let current_rank = now / slot_ns % self.members;

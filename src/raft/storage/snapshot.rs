@@ -1,12 +1,8 @@
 //! Raft snapshots: the whole state at one log index, in one file. "Snapshot" here never means one that a user takes of
 //! the tree.
 //!
-//! The state is exported as a sequence of *items* of bounded size, and an [`Importer`] builds it from them again. So
-//! neither the file nor a transfer to another node needs the whole encoded state in memory.
-//!
-//! A snapshot does not contain the data of files. That data stays in the log, as the *bodies* of the entries that wrote
-//! it. The snapshot refers to a body by log index, which is the same on all nodes. In an *install*, a follower replaces
-//! its state by the leader's snapshot, and fetches the bodies that it lacks.
+//! The state is exported as a sequence of items of bounded size. So neither the file nor a transfer to another node
+//! needs the whole encoded state in memory.
 
 use crate::base::blocking::{blocking, io_error};
 use crate::base::payload::{self, StoredMeta};
@@ -27,7 +23,6 @@ const MESSAGE_BYTES: usize = 1 << 20;
 pub enum SnapshotData {
     /// The newest snapshot in the directory of this log.
     OnDisk(Log),
-    /// A snapshot that was received from another node, and is not installed yet.
     Received(Box<Received>),
 }
 
@@ -36,24 +31,15 @@ pub struct Received {
     pub state: State,
     /// The indexes of the bodies whose absence must not fail the install ([`check_bodies`]).
     pub may_lack: BTreeSet<u64>,
-    /// The durable file, under a temporary name.
     pub staged: StagedSnapshot,
-    /// Keeps other tasks from freeing unused bodies. Until `state` is published, the fetched bodies look unused, and
-    /// would otherwise be freed.
+    /// Keeps other tasks from freeing the fetched bodies until `state` is published.
     pub space: OwnedMutexGuard<()>,
 }
 
 /// Check that this node has the bodies to which the state refers, from the index `first` on.
 ///
-/// The bodies in `may_lack` need not be present for an install ([`crate::repair::install`]). They are of two kinds:
-///
-/// * Dead bodies, whose files were deleted or overwritten after the snapshot was made. The node applies those changes
-///   before it serves a linearizable read.
-/// * Bodies of entries that this node has applied, which an install never fetches. Either the node has freed such a
-///   body because it is dead, or the body was lost by damage, which reads and the scrub repair.
-///
-/// An install checks this after it has fetched the bodies. It checks again after openraft has removed the entries that
-/// contradict the state, because their bodies are removed with them.
+/// `may_lack` lists the bodies that an [install](crate::repair::install) does not fetch: those that a peer has reported
+/// as dead, and those of entries that this node has applied.
 pub fn check_bodies(log: &Log, state: &State, first: LogIndex, may_lack: &BTreeSet<u64>) -> io::Result<()> {
     match state.live_bodies(first).find(|index| !may_lack.contains(&index.0) && !log.has_body(index.0)) {
         None => Ok(()),
@@ -68,7 +54,7 @@ pub fn write(log: &Log, meta: &StoredMeta, state: &State) -> io::Result<()> {
     log.write_snapshot(meta.last, encoded, &mut items).map_err(io_error)
 }
 
-/// Write a state of another node into a file with a temporary name. The install later renames that file.
+/// Write a state of another node into a file with a temporary name.
 pub fn stage(log: &Log, meta: &StoredMeta, state: &State) -> io::Result<StagedSnapshot> {
     let encoded = payload::encode_formatted("snapshot meta", meta).map_err(io_error)?;
     let mut items = state.export().map(|item| encode(&item));
@@ -83,8 +69,8 @@ pub fn encode(item: &Item) -> Result<Bytes, StorageError> {
     })
 }
 
-/// The metadata of the newest snapshot. Usually it is in memory ([`Log::newest_snapshot`]). Fails if the snapshot does
-/// not cover all purged entries, which means that a newer file is missing.
+/// The metadata of the newest snapshot. Fails if the snapshot does not cover all purged entries, which means that a
+/// newer file is missing.
 pub fn newest(log: &Log) -> io::Result<Option<StoredMeta>> {
     // The last purged entry must be read first. In the other order, this could find the snapshot at 100, while another
     // task writes one at 200 and purges up to 150. The snapshot at 200 would then seem to be missing.
@@ -103,7 +89,6 @@ pub fn open(log: &Log) -> io::Result<Option<(StoredMeta, SnapshotReader)>> {
     Ok(Some((meta_of(&reader.id())?, reader)))
 }
 
-/// Decode the metadata of a snapshot, and check that it names the same entry as the file.
 fn meta_of(id: &SnapshotId) -> io::Result<StoredMeta> {
     let meta: StoredMeta = payload::decode_formatted("snapshot meta", &id.meta).map_err(io_error)?;
     if meta.last == id.last {
@@ -113,7 +98,6 @@ fn meta_of(id: &SnapshotId) -> io::Result<StoredMeta> {
     }
 }
 
-/// Load the state of the newest snapshot.
 pub fn load(log: &Log) -> io::Result<Option<(StoredMeta, State)>> {
     let Some((meta, reader)) = open(log)? else { return Ok(None) };
     let mut importer = Importer::new();
@@ -140,7 +124,7 @@ fn add(importer: &mut Importer, item: &Bytes) -> io::Result<()> {
     importer.add(item).map_err(io_error)
 }
 
-/// Take the next items, and pack them into the bytes of one message. The result is empty if there are no more items.
+/// The next items, packed for one message. The result is empty if there are no more items.
 pub fn next_items(items: &mut Peekable<impl Iterator<Item = Result<Bytes, StorageError>>>) -> io::Result<Bytes> {
     let mut body = BytesMut::new();
     while body.len() < MESSAGE_BYTES
@@ -149,16 +133,14 @@ pub fn next_items(items: &mut Peekable<impl Iterator<Item = Result<Bytes, Storag
         if let Ok(item) = item {
             let was_added = push_item(&mut body, item);
             if !was_added {
-                // The item does not fit, and stays in `items` for the next message.
+                // The item stays in `items` for the next message.
                 break;
             }
         }
-        // The next item is now in `body`, or it is an error. Either way, remove it from `items`.
         if let Some(Err(error)) = items.next() {
             return Err(io_error(error));
         }
     }
-    // If an item is left although the message is still empty, that item is too large for any message.
     match items.peek() {
         Some(Ok(item)) if body.is_empty() => {
             Err(io::Error::other(format!("a snapshot item of {} bytes fits no frame", item.len())))
@@ -167,7 +149,6 @@ pub fn next_items(items: &mut Peekable<impl Iterator<Item = Result<Bytes, Storag
     }
 }
 
-/// Import the items of one message.
 pub async fn import(mut importer: Importer, body: Bytes) -> io::Result<Importer> {
     blocking(move || {
         for item in messages::items(body).map_err(io_error)? {
@@ -178,7 +159,6 @@ pub async fn import(mut importer: Importer, body: Bytes) -> io::Result<Importer>
     .await
 }
 
-/// Finish an import. The state must be complete and at the index of the metadata.
 pub fn finish(importer: Importer, meta: &StoredMeta) -> io::Result<State> {
     let state = importer.finish().map_err(io_error)?;
     if state.applied().0 == meta.last.index {

@@ -1,12 +1,7 @@
 //! openraft's log storage over [`Log`](keelfs_log::Log).
 //!
-//! openraft calls [`Store`] to save its vote, to append, truncate and purge entries, and to read them again. A read is
-//! served from the [`Tail`] in memory if possible, and otherwise from the disk, where damaged entries are repaired on
-//! the way.
-//!
-//! An entry has a command, and may have a *body*: the file data of a write. Bodies are large, and only replication
-//! needs them. openraft does not say what a read is for, but version 0.10.2 uses a different method for each purpose.
-//! This table comes from its source, and must be checked with each new version:
+//! Bodies are large, and only replication needs them. openraft does not say what a read is for, but version 0.10.2 uses
+//! a different method for each purpose. This table comes from its source, and must be checked with each new version:
 //!
 //! | method | caller | bodies |
 //! |---|---|---|
@@ -46,7 +41,7 @@ const APPEND_ENTRIES_MAX: u64 = 1024;
 /// The most bytes of commands in one AppendEntries request. They travel in the header of a message, whose size is
 /// limited.
 const APPEND_COMMAND_BYTES_MAX: usize = 2 << 20;
-/// The most bytes of commands that are read at once for apply. Bodies are not read.
+/// The most bytes of commands that are read at once for apply.
 const APPLY_BYTES: usize = 1 << 20;
 
 // The header must hold those commands, one command of the largest size, and 64 bytes for the id and the lengths of each
@@ -63,7 +58,6 @@ pub struct Store {
     tail: Arc<Mutex<Tail>>,
 }
 
-/// Whether a read from the disk includes the bodies of the entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Bodies {
     Read,
@@ -75,7 +69,6 @@ impl Store {
         Store { parts, tail: Arc::default() }
     }
 
-    /// The part of a range that the log contains.
     fn part_in_log(&self, range: impl RangeBounds<u64>) -> Range<u64> {
         let state = self.parts.log.state();
         let first = state.last_purged.map_or(0, |id| id.index + 1);
@@ -116,8 +109,7 @@ impl Store {
         stored.into_iter().map(payload::from_stored).collect::<Result<Vec<_>, _>>().map_err(io_error)
     }
 
-    /// Read entries from the disk. If one is damaged, replace it with a peer's copy, and read again. If the same entry
-    /// is damaged a second time, the read fails.
+    /// Read entries from the disk, and repair each damaged one at most once.
     async fn read_repaired(&self, range: Range<u64>, bytes_max: usize, bodies: Bodies) -> io::Result<Vec<log::Entry>> {
         let Range { start, end } = range;
         let with_bodies = bodies == Bodies::Read;
@@ -170,7 +162,6 @@ impl RaftLogReader<Types> for Store {
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         let Some(bytes) = self.parts.log.vote() else { return Ok(None) };
         let mut vote = Vote::from(payload::decode_vote(&bytes).map_err(io_error)?);
-        // A deliberate bug for the simulation: the node forgets that it follows a leader, and so votes too early.
         if bugs::is_enabled(Bug::VoteAfterRestart) {
             vote.committed = false;
         }
@@ -178,8 +169,8 @@ impl RaftLogReader<Types> for Store {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        // Replication needs the entries from exactly `start` on, because a follower's log can have no gap. So only the
-        // end is cut to what the log contains, and the read fails if `start` is purged.
+        // A follower's log can have no gap. So only the end is cut to what the log contains, and the read fails if
+        // `start` is purged.
         let end = self.part_in_log(start..end).end.min(start.saturating_add(APPEND_ENTRIES_MAX));
         let mut entries = self.read(start..end, APPEND_BYTES_MAX, Bodies::Read).await?;
         entries.truncate(sendable(&entries));
@@ -192,8 +183,7 @@ impl RaftLogReader<Types> for Store {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let in_log = self.part_in_log(range.clone());
-        // Only the end is cut to what the log contains. openraft never applies purged entries, so if the first ones are
-        // missing, the read must fail.
+        // openraft never applies purged entries, so if the first ones are missing, the read must fail.
         let from = match range.start_bound() {
             Bound::Included(from) => *from,
             _ => in_log.start,
@@ -203,8 +193,8 @@ impl RaftLogReader<Types> for Store {
     }
 }
 
-/// Drop the body of an entry that is to be applied, and keep only its length. Entries from the [`Tail`] come with their
-/// bodies, and openraft reads up to 1,024 entries ahead of apply, which would keep all those bodies in memory.
+/// Entries from the [`Tail`] come with their bodies, and openraft reads up to 1,024 entries ahead of apply, which would
+/// keep all those bodies in memory.
 fn without_body(mut entry: Entry) -> Entry {
     if let EntryPayload::Normal(proposal) = &mut entry.payload {
         proposal.body = log::Body::Absent(body_length(&proposal.body));
@@ -250,16 +240,12 @@ impl RaftLogStorage<Types> for Store {
         // marked as `committed`.
         let is_campaign = !vote.committed && vote.leader_id.node_id == self.parts.own;
         if is_campaign {
-            // A leader answers reads by itself for as long as it knows that no other node can be elected. So this node
-            // must not campaign before that time has ended. Waiting here delays the campaign, because openraft does
-            // nothing else until this call returns.
+            // Waiting here delays the campaign, because openraft does nothing else until this call returns.
             self.parts.leases.trust.wait_for_own_vote().await;
         }
         let bytes = payload::encode_formatted("vote", &StoredVote::from(*vote)).map_err(io_error)?;
         let began = Instant::now();
         durable(|done| self.parts.log.save_vote(bytes, done)).await?;
-        // The election needs further syncs like this one. On slow disks, a new campaign could interrupt it before it
-        // has a winner. So `syncs` holds back this node's next campaign for a multiple of the time that this sync took.
         self.parts.syncs.delay_next_election(began.elapsed());
         Ok(())
     }
@@ -283,7 +269,6 @@ impl RaftLogStorage<Types> for Store {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let stored = entries.iter().map(payload::to_stored).collect::<Result<Vec<_>, _>>().map_err(io_error)?;
 
-        // `syncs` counts the bytes that wait for the disk, to notice a disk that hangs.
         let syncs = self.parts.syncs.clone();
         let bytes = entries.iter().map(weight).sum();
         syncs.begin_append(bytes);
@@ -291,8 +276,7 @@ impl RaftLogStorage<Types> for Store {
             syncs.end_append(bytes);
             callback.io_completed(result.map_err(io_error));
         });
-        // The entries may outdate answers that clients cache under a lease. Their invalidation can begin while the disk
-        // still writes.
+        // The invalidation of caches can begin while the disk still writes.
         self.parts.leases.receive(&entries);
         self.parts.log.append(stored, done);
 
@@ -302,7 +286,6 @@ impl RaftLogStorage<Types> for Store {
             tail.push(entry);
         }
         if let Some(last) = last {
-            // Wake the tasks that wait for new entries, such as replication.
             self.parts.appended.send_replace(last);
         }
         Ok(())

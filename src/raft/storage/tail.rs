@@ -1,16 +1,13 @@
 //! The last entries of the log, decoded, in memory.
 //!
 //! An entry is read several times right after it was appended: once to apply it, and once for each peer. Without this
-//! cache, each read would cost a disk read, a checksum and a decoding. With it, a read only clones the entry. That is
-//! cheap, because clones share the body and the request.
+//! cache, each read would cost a disk read, a checksum and a decoding.
 
 use crate::base::types::{Entry, body_length};
 use openraft::EntryPayload;
 use std::collections::VecDeque;
 
-/// The most bytes of commands and bodies that are kept.
 const TAIL_BYTES_MAX: usize = 16 << 20;
-/// The most entries that are kept.
 const TAIL_ENTRIES_MAX: usize = 8192;
 
 /// Contiguous entries, up to the last one of the log.
@@ -21,8 +18,8 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// Add an entry, and drop the oldest ones beyond the limits. If the entry does not follow the last one, as after
-    /// the install of a Raft snapshot, all earlier entries are dropped.
+    /// If the entry does not follow the last one, as after the install of a Raft snapshot, all earlier entries are
+    /// dropped.
     pub fn push(&mut self, entry: Entry) {
         if self.entries.back().is_some_and(|last| last.log_id.index + 1 != entry.log_id.index) {
             *self = Tail::default();
@@ -34,7 +31,6 @@ impl Tail {
         }
     }
 
-    /// Remove the entries from `index` on.
     pub fn truncate_from(&mut self, index: u64) {
         while let Some(last) = self.entries.pop_back_if(|last| last.log_id.index >= index) {
             self.bytes -= weight(&last);
@@ -62,7 +58,6 @@ impl Tail {
 
 /// The size of an entry in bytes, for limits. It is never zero.
 pub fn weight(entry: &Entry) -> usize {
-    /// Counted for every entry in addition to its command and its body, so that an entry without them has a size too.
     const ENTRY_BYTES: usize = 64;
     let payload_bytes = match &entry.payload {
         EntryPayload::Normal(proposal) => proposal.command.len() + body_length(&proposal.body) as usize,

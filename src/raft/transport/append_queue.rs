@@ -1,17 +1,12 @@
 //! The append queue: a follower passes AppendEntries requests to openraft in the order of their arrival.
 //!
-//! A leader sends the next request before it has the response to the last one. Suppose that the request with entry 43
-//! overtook the one with entry 42 within the follower:
+//! Suppose that the request with entry 43 overtook the one with entry 42 within the follower. The leader would read
+//! first that the follower has entry 42, and then that it lacks entry 42. It would conclude that the follower has lost
+//! its log.
 //!
-//! 1. The follower refuses entry 43, because it lacks entry 42. Then it accepts entry 42.
-//! 2. The leader reads the responses in the order of its requests: first that the follower has entry 42, and then that
-//!    it lacks entry 42.
-//! 3. The leader concludes that the follower has lost its log.
-//!
-//! openraft's `Raft::stream_append` takes a stream of requests, and keeps their order. But it lets only 64 requests of
-//! one stream wait for the disk, and a follower with a slow disk must take many more. Otherwise it would delay all
-//! changes, because a change waits until each follower with a read lease has received its entry (see `REQUESTS_MAX` in
-//! `pipeline.rs`). So each request gets a stream of its own, and these streams form a chain:
+//! openraft's `Raft::stream_append` keeps the order of a stream of requests. But it lets only 64 requests of one stream
+//! wait for the disk, and a follower with a slow disk must take many more (see `REQUESTS_MAX` in `pipeline.rs`). So
+//! each request gets a stream of its own, and these streams form a chain:
 //!
 //! 1. A stream waits until the stream of the previous request has ended, and then yields its request.
 //! 2. openraft puts the request into its own queue, and only then polls the stream again.
@@ -26,7 +21,6 @@ use parking_lot::Mutex;
 use std::pin::pin;
 use tokio::sync::oneshot;
 
-/// A chain of requests, in which each waits for the one before it.
 #[derive(Default)]
 pub struct AppendQueue {
     /// This channel closes when the latest request is in openraft's queue.
@@ -41,11 +35,9 @@ impl AppendQueue {
         raft: Raft,
         request: AppendRequest,
     ) -> impl Future<Output = anyhow::Result<AppendResult>> + Send + use<> {
-        // Dropping `turn` closes the channel, which lets the next request proceed.
         let (turn, turn_ended) = oneshot::channel();
         let previous = self.latest.lock().replace(turn_ended);
-        // `unfold` calls the closure twice. The first call waits for the previous request, and yields this one. The
-        // second call has no request left, so it ends the stream and drops `turn`.
+        // The second call of the closure ends the stream and drops `turn`, which lets the next request proceed.
         let input = stream::unfold((previous, Some(request), turn), async |(previous, request, turn)| {
             if let Some(previous) = previous {
                 // Nothing is ever sent, so this returns when the channel closes.

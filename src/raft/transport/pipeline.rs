@@ -1,15 +1,12 @@
 //! The leader's AppendEntries requests to one follower: several are in flight at once, and small ones are combined.
 //!
-//! openraft provides the requests as a stream. Whenever the stream is polled, it makes one request of all new entries
-//! and the newest commit index (`replication/stream_state.rs`). Each request costs both nodes more than a small entry
-//! does, so the stream is polled late:
+//! Whenever openraft's stream of requests is polled, it makes one request of all new entries and the newest commit
+//! index (`replication/stream_state.rs`). Each request costs both nodes more than a small entry does, so the stream is
+//! polled late:
 //!
-//! * A new commit index waits for the next entries. For example, the request with entry 43 also says that entry 42 is
-//!   committed. That halves the messages of a change. Followers with a *lease*, which answer reads by themselves,
-//!   cannot wait. They get the commit index at once in a separate message ([`leases`](crate::leases)).
+//! * A new commit index waits for the next entries. That halves the messages of a change. Leaseholders cannot wait, and
+//!   get the commit index at once in a separate message ([`leases`](crate::leases)).
 //! * While a small request has no response, the next entries are *gathered*: they wait, and then share one request.
-//!
-//! Requests are sent in order, and their results reach openraft in the same order.
 
 use crate::base::types::*;
 use crate::storage::tail::weight;
@@ -22,10 +19,9 @@ use tokio::time::timeout;
 
 /// The most requests in flight. It is just below the 1,024 requests that a connection serves at once.
 ///
-/// The limit is high so that a follower's slow disk does not delay all changes. A change becomes visible only after
-/// each follower with a lease has reported that it has received the entry. That report does not wait for the follower's
-/// disk, but the response to the request does. With a low limit, the missing responses would hold back further entries,
-/// and with them the reports.
+/// The limit is high so that a leaseholder's slow disk does not delay all changes. Its report does not wait for the
+/// disk, but its response does. With a low limit, the missing responses would hold back further entries, and with them
+/// the reports.
 const REQUESTS_MAX: usize = 1000;
 /// No further request is sent while so many bytes are in flight. A connection allows 32 MiB.
 const BYTES_MAX: usize = 20 << 20;
@@ -36,25 +32,20 @@ const GATHER_TIME: Duration = Duration::from_millis(2);
 /// Entries are gathered only after a request of at most so many bytes.
 const SMALL_BYTES: usize = 64 << 10;
 
-/// The result of a call to a peer, as openraft expects it.
 pub type Rpc<T> = Result<T, RPCError<Types>>;
-/// The result of one request.
 pub type AppendResponse = Rpc<AppendResult>;
 
-/// The requests in flight.
 #[derive(Default)]
 struct InFlight {
     requests: usize,
     bytes: usize,
 }
 
-/// What the [`Pacer`] remembers of the previous request.
 struct LastRequest {
     last_index: u64,
     bytes: usize,
 }
 
-/// The size of the entries in this request.
 pub fn bytes_of(request: &AppendRequest) -> usize {
     request.entries.iter().map(weight).sum()
 }
@@ -70,8 +61,7 @@ struct Pacer<S> {
     /// The last index of this node's log.
     appended: watch::Receiver<u64>,
     in_flight: watch::Receiver<InFlight>,
-    /// The previous request, if it had entries. The next poll is then delayed, so that the commit index of these
-    /// entries can share a request with further entries.
+    /// The previous request, if it had entries.
     previous: Option<LastRequest>,
 }
 
@@ -79,14 +69,11 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pacer<S> {
     /// Wait until a request is worth sending, and take it. `None`: the stream has ended.
     async fn next(&mut self) -> Option<AppendRequest> {
         if let Some(LastRequest { last_index, bytes }) = self.previous {
-            // Wait for new entries, which can carry the commit index of the previous ones.
             let _ = timeout(COMMIT_DELAY, self.appended.wait_for(|appended| *appended > last_index)).await;
-            // Gather further entries until all requests have their responses.
             if bytes <= SMALL_BYTES {
                 let _ = timeout(GATHER_TIME, self.in_flight.wait_for(|in_flight| in_flight.requests == 0)).await;
             }
         }
-        // Keep within the limit of bytes. This wait has no timeout.
         self.in_flight.wait_for(|in_flight| in_flight.bytes < BYTES_MAX).await.ok()?;
 
         let request = self.input.next().await?;
@@ -100,9 +87,8 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pacer<S> {
 /// Send the requests of `input` in order, without waiting for each response. Returns the responses in the same order,
 /// up to and including the first one that is no success.
 ///
-/// `appended` is the last index of this node's log. `send` has two stages. It returns a future `Queuing`, which
-/// resolves when the request is queued on the connection. The result of `Queuing` is a second future, `Responding`,
-/// which resolves to the response.
+/// `appended` is the last index of this node's log. The future `Queuing` resolves when the request is queued on the
+/// connection, and `Responding` resolves to the response.
 pub fn pipeline<'s, Queuing, Responding>(
     input: impl Stream<Item = AppendRequest> + Send + Unpin + 's,
     appended: watch::Receiver<u64>,
@@ -131,7 +117,6 @@ where
         }
     });
 
-    // `buffered` waits for many responses at once, and yields them in the order of their requests.
     let answers = started.map(async |(queued, bytes)| Ok((queued?.await?, bytes))).buffered(REQUESTS_MAX);
     // A request that fails in the network is not subtracted from `in_flight`, because the stream ends with it.
     until_failure(answers.map_ok(move |(result, bytes)| {
@@ -145,7 +130,6 @@ where
 
 /// Pass responses on, up to the first one that ends the stream: a failure, a conflict or a higher vote.
 fn until_failure<'s>(answers: impl Stream<Item = AppendResponse> + Send + 's) -> BoxStream<'s, AppendResponse> {
-    // The state of `unfold` is the remaining stream, or `None` after a response that ends it.
     let passed_on = stream::unfold(Some(Box::pin(answers)), async |answers| {
         let mut answers = answers?;
         let answer = answers.next().await?;

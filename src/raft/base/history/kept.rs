@@ -1,33 +1,28 @@
 //! The events that the history keeps, and how an answer for a watcher is built from them.
 //!
-//! An *event* says that a log entry has changed a file. The [history](super) keeps the latest events in memory, for
-//! *watchers* such as `keelfs watch`. A watcher asks for the events after some entry, say 41. It gets an *answer* with
-//! the events through some later entry, say 50, and then asks for those after 50. If the answer had only some events of
-//! entry 50, the watcher would miss the others. So an answer ends only between two entries, even if it is full earlier.
+//! A watcher continues after the last entry of an answer. So an answer ends only between two entries, even if it is
+//! full earlier.
 
 use super::waiting::WaitingRequests;
 use keelfs_fs::{Event, LogIndex, SessionId};
 use keelfs_protocol::{Events, Gap};
 use std::collections::VecDeque;
 
-/// An answer is full when its events have so many bytes. The events of the current entry are still added.
+/// An answer is full when its events have so many bytes.
 const ANSWER_BYTES: usize = 256 << 10;
 /// An answer is also full when so many events were examined for it, even if none of them concerned the watcher.
 const EXAMINED_MAX: usize = 10_000;
-/// Stands for "no session". No client has this id.
+/// No client has this id.
 const NO_SESSION: SessionId = SessionId(0);
 
 /// All data of the history, under one lock.
 pub(super) struct KeptEvents {
-    /// Oldest first. Each event comes with the session that knows it already, or with [`NO_SESSION`]. Mounts watch in
-    /// order to pass events on to inotify, but a mount's kernel itself raises the events of changes made through it.
+    /// Oldest first. Each event comes with the session that knows it already, or with [`NO_SESSION`].
     pub(super) events: VecDeque<(SessionId, Event)>,
-    /// The total size of `events`.
     pub(super) bytes: usize,
     /// The history has all events of the entries after `complete_after`, up to and including `through`.
     pub(super) complete_after: LogIndex,
     pub(super) through: LogIndex,
-    /// The watchers' requests that wait for further events.
     pub(super) waiting: WaitingRequests,
 }
 
@@ -42,9 +37,7 @@ impl KeptEvents {
         }
     }
 
-    /// The next answer for [`History::wait`](super::History::wait), which may be empty: the events at or below the path
-    /// `top`, of the entries after `after`, without those that the session `except` knows already. Fails if the history
-    /// no longer reaches back to `after`.
+    /// The next answer for [`History::wait`](super::History::wait), which may be empty.
     pub(super) fn read(&self, top: &[u8], after: LogIndex, except: SessionId) -> Result<Events, Gap> {
         if after < self.complete_after {
             return Err(Gap::Gone { oldest: self.complete_after });
@@ -63,7 +56,6 @@ impl KeptEvents {
             let is_known_to_watcher = *session == except && except != NO_SESSION;
             if !is_known_to_watcher {
                 let before = events.len();
-                // This appends the event as a watcher of `top` sees it, or nothing if it does not concern that watcher.
                 event.show_below(top, &mut events);
                 bytes += events[before..].iter().map(Event::bytes).sum::<usize>();
             }

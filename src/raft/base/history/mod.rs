@@ -1,21 +1,15 @@
-//! The latest events, for watchers such as `keelfs watch`. An *event* says that an entry has changed a file: for
-//! example, that it has created, written or renamed the file.
+//! The latest events, for watchers such as `keelfs watch`.
 //!
-//! A watcher asks for the events below a path, after some entry. For example, it asks for `/a` after entry 41, and gets
-//! the events of the entries 42 to 50. It then asks again after entry 50. If there are no events yet, the request
-//! waits.
+//! A watcher asks for the events below a path, after some entry. If there are none yet, the request waits. So the
+//! watcher remembers its own position, and a node keeps nothing for it but the request in progress. All nodes compute
+//! the same events, so a watcher may continue at any node, and a slow watcher delays nobody.
 //!
-//! So the watcher remembers its own position, and a node keeps nothing for it but the request in progress. All nodes
-//! compute the same events, so a watcher may continue at any node, and a slow watcher delays nobody.
-//!
-//! A mount watches too, to pass events on to inotify. But the mount's kernel has already raised the events of the
-//! changes that were made through that mount. So each event is stored with the session that knows it already, and a
-//! watcher can leave out the events of its own session.
+//! A mount watches too, to pass events on to inotify. But its kernel has already raised the events of the changes that
+//! were made through that mount. So each event is stored with the session that knows it already, and a watcher can
+//! leave out the events of its own session.
 //!
 //! The history is only in memory, and its oldest events are dropped. A starting node fills it again while it replays
 //! the entries after its newest Raft snapshot.
-//!
-//! [`kept`] stores the events, and builds answers from them. [`waiting`] wakes the requests that an event concerns.
 
 mod kept;
 mod waiting;
@@ -29,11 +23,9 @@ use parking_lot::Mutex;
 use std::time::Instant;
 use waiting::{Subscription, Wakeup};
 
-/// The latest events of this node, and the requests that wait for more.
 pub struct History(Mutex<KeptEvents>);
 
-/// A request in progress. When the last request for a path is dropped, the path is removed from
-/// [`KeptEvents::waiting`].
+/// A request in progress.
 struct Waiter<'a> {
     history: &'a History,
     /// The watched path.
@@ -51,7 +43,6 @@ impl Drop for Waiter<'_> {
 }
 
 impl History {
-    /// An empty history that begins after the entry `applied`.
     pub fn new(applied: LogIndex) -> History {
         History(Mutex::new(KeptEvents::empty_after(applied)))
     }
@@ -77,7 +68,6 @@ impl History {
     /// Forget all events, because a Raft snapshot has replaced the state. This wakes all waiting requests.
     pub fn restart(&self, applied: LogIndex) {
         let mut kept = self.0.lock();
-        // A deliberate bug that the tests must find: watchers are not told that events are missing.
         let complete_after = if bugs::is_enabled(Bug::HistoryWithGap) { kept.complete_after } else { applied };
         *kept = KeptEvents { complete_after, ..KeptEvents::empty_after(applied) };
     }
@@ -102,8 +92,6 @@ impl History {
                 }
 
                 let found = kept.read(top, after, except)?;
-                // `found.through` is the last entry that `read` has looked at. It is before the end of the history
-                // only if the answer has reached a limit. The watcher then asks again from there.
                 let is_answer_full = found.through < kept.through;
                 if !found.events.is_empty() || is_answer_full || Instant::now() >= until {
                     return Ok(found);
@@ -118,14 +106,12 @@ impl History {
 
 /// The new value of `after` for a request that has waited. `newest` is the last entry of the history.
 ///
-/// Suppose that the request has waited for `/a` after entry 41, while events of `/b` have pushed the entries up to 900
-/// out of the history. Reading after 41 would now fail, although the watcher has missed nothing. So the request skips
-/// the entries that cannot concern its path.
+/// Events of other paths may have pushed `after` out of the history meanwhile. Reading from there would fail, although
+/// the watcher has missed nothing.
 fn skip_unrelated_entries(after: LogIndex, wakeup: Wakeup, newest: LogIndex) -> LogIndex {
     match wakeup {
         // Any event that concerns the path would have woken the request.
         Wakeup::NotWoken => after.max(newest),
-        // `entry` is the first one that may concern the path, so the request must read after the entry before it.
         Wakeup::ByEvent { entry } => {
             let previous_entry = LogIndex(entry.0.saturating_sub(1));
             after.max(previous_entry)

@@ -1,10 +1,6 @@
 //! The requests that wait for events, by the path that they watch.
 //!
-//! An *event* says that an entry has changed a file. A watcher, such as `keelfs watch`, asks the node's
-//! [history](super) for the events at or below a path, and its request waits here if there are none yet.
-//!
-//! An event wakes only the requests that it may concern. For example, a write to `/a/b` wakes the watchers of `/a/b`,
-//! of `/a` and of the root, but not those of `/c`. A woken request that waits again needs a new [`Subscription`].
+//! An event wakes only the requests that it may concern. A woken request that waits again needs a new [`Subscription`].
 
 use keelfs_fs::{Event, LogIndex};
 use std::collections::BTreeMap;
@@ -20,8 +16,7 @@ pub(super) enum Wakeup {
     NotWoken,
     /// `entry` has the first event that may concern the watched path.
     ByEvent { entry: LogIndex },
-    /// A Raft snapshot has replaced the state. The history then *restarts*: it drops its events and its
-    /// [`WaitingRequests`].
+    /// A Raft snapshot has replaced the state.
     ByRestart,
 }
 
@@ -29,17 +24,14 @@ pub(super) enum Wakeup {
 #[derive(Default)]
 pub(super) struct WaitingRequests(BTreeMap<Vec<u8>, watch::Sender<Wakeup>>);
 
-/// One request's end of the channel of its path.
 pub(super) struct Subscription(watch::Receiver<Wakeup>);
 
 impl Subscription {
-    /// Wait until the request is woken, but at most until `until`.
     pub(super) async fn wait(&mut self, until: Instant) {
         let _ = timeout_at(until.into(), self.0.changed()).await;
     }
 
-    /// What has woken the request so far. The caller must hold the history's lock, so that the request is not woken
-    /// meanwhile.
+    /// The caller must hold the history's lock, so that the request is not woken meanwhile.
     pub(super) fn wakeup(&self) -> Wakeup {
         let is_sender_dropped = self.0.has_changed().is_err();
         match *self.0.borrow() {
@@ -51,12 +43,10 @@ impl Subscription {
 }
 
 impl WaitingRequests {
-    /// Subscribe to the next event that may concern a watcher of the path `top`.
     pub(super) fn subscribe(&mut self, top: &[u8]) -> Subscription {
         Subscription(self.0.entry(top.to_vec()).or_default().subscribe())
     }
 
-    /// Forget the path `top` if all its subscriptions were dropped.
     pub(super) fn remove_if_unused(&mut self, top: &[u8]) {
         if self.0.get(top).is_some_and(watch::Sender::is_closed) {
             self.0.remove(top);
@@ -67,23 +57,18 @@ impl WaitingRequests {
         self.0.is_empty()
     }
 
-    /// Wake the requests that this event may concern.
     pub(super) fn wake(&mut self, event: &Event) {
-        // A rename has two paths, and every other event has one.
         for path in event.sites().map(|site| &site.path[..]) {
             if self.is_empty() {
                 return;
             }
-            // The watchers of the path itself, and of each directory above it. For `/a/b`, these prefixes are the empty
-            // path, which stands for the root, `/a` and `/a/b`.
+            // The watchers of the path itself, and of each directory above it. The empty path stands for the root.
             let component_ends = (0..=path.len()).filter(|end| matches!(path.get(*end), None | Some(b'/')));
             for end in component_ends {
                 self.wake_path(&path[..end], event);
             }
-            // The watchers below the path, if a directory was renamed, or everything in it may have changed. The paths
-            // with this prefix follow `path` in the sorted map. Waking a path removes it from the map, so each round
-            // finds the next one. The prefix also matches `/ab` when `/a` moves. Such a request finds no event, and
-            // waits again.
+            // The watchers below the path. Waking a path removes it from the map, so each round finds the next one. The
+            // prefix also matches `/ab` when `/a` moves. Such a request finds no event, and waits again.
             while event.moves_subtree()
                 && let Some((next, _)) = self.0.range::<[u8], _>((Included(path), Unbounded)).next()
                 && next.starts_with(path)
@@ -93,7 +78,6 @@ impl WaitingRequests {
         }
     }
 
-    /// Wake the requests that watch exactly this path, and forget the path.
     fn wake_path(&mut self, path: &[u8], event: &Event) {
         if let Some(waiters) = self.0.remove(path) {
             let _ = waiters.send(Wakeup::ByEvent { entry: event.index });

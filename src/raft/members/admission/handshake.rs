@@ -1,13 +1,4 @@
 //! Decides in the handshake of a connection whether the other node may take part in the cluster.
-//!
-//! A node whose disk was emptied, or is an old copy, has forgotten its votes and the entries that it acknowledged. It
-//! must never take part again, so each end of a connection *admits* or *rejects* the other ([`super`]).
-//!
-//! The other node's process describes its start: its data directory (`instance`), the number of the start
-//! (`incarnation`), a random number of its own (`run`), and where its log ends. This node compares that with the starts
-//! that the replicated state has recorded. A leader also compares it with what the other node has acknowledged. For
-//! example, node 3 has acknowledged the committed entry 90, and starts again with a log that ends at entry 70. Its disk
-//! must be an old copy, so the process is rejected.
 
 use super::{AdmissionControl, Process};
 use crate::members::progress;
@@ -28,7 +19,6 @@ impl AdmissionCheck for AdmissionControl {
 
     /// Called when another node has rejected this process.
     fn expelled(&self, rejection: Rejection) {
-        // Only the first reason counts.
         let _ = self.rejected.set(rejection);
     }
 
@@ -99,13 +89,11 @@ impl AdmissionControl {
     }
 }
 
-/// Convert the description of a start from the handshake's type to the type of the replicated state.
 pub fn node_start(start: &Start) -> NodeStart {
     let Start { instance, incarnation, run, log_end } = *start;
     NodeStart { instance: instance.as_u128(), incarnation, run, log_end: LogIndex(log_end) }
 }
 
-/// A rejection for this reason, with advice for the operator.
 pub(super) fn rejection(reason: RejectionReason) -> Rejection {
     let removed = matches!(reason, RejectionReason::Removed { .. });
     let advice = match reason {

@@ -1,10 +1,7 @@
-//! How this process asks the members for admission.
+//! How this process asks the members for admission: it *introduces* itself to each of them.
 //!
-//! A node whose disk was emptied, or is an old copy, must never vote again. So a new process votes only after a
-//! majority of the members has checked it against their records, and has thereby *admitted* it ([`super`]).
-//!
-//! A process asks for admission by *introducing* itself to a member. In the handshake of a connection, each end checks
-//! the other. So any response, and also a member's own introduction, means that the member has admitted this process.
+//! In the handshake of a connection, each end checks the other. So any response, and also a member's own introduction,
+//! means that the member has admitted this process.
 //!
 //! The members may have changed while this node was down. So both sides of an introduction send the membership that
 //! they know, and this process introduces itself to the members of the newest one.
@@ -29,18 +26,15 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 /// How often an admitted process introduces itself to one of the members. A node that was removed while it was down
 /// learns of its removal from the rejection of such a call, because no member connects to it any more.
 const CALL_EVERY: Duration = Duration::from_secs(1);
-/// How long one introduction may take.
 const ASK_TIME: Duration = Duration::from_secs(1);
 
-/// How this process's request for admission has ended.
 pub enum AdmissionOutcome {
     Admitted,
     Rejected,
 }
 
 impl AdmissionControl {
-    /// Introduce this process to all members at once, again and again, until enough have admitted it, or one has
-    /// rejected it.
+    /// Introduce this process to all members until enough have admitted it, or one has rejected it.
     ///
     /// Introductions that are still in progress are dropped on return. If they were kept without being polled, each
     /// would keep its place in the queue of its connection, and block all later requests.
@@ -52,7 +46,6 @@ impl AdmissionControl {
         self.admitted_by.lock().insert(own);
         while !self.rejected.initialized() {
             if self.may_vote(peers, own, begun.elapsed()) {
-                // This cannot fail, because nothing else sets the value.
                 let _ = self.admitted.set(());
                 return AdmissionOutcome::Admitted;
             }
@@ -69,7 +62,7 @@ impl AdmissionControl {
                     node
                 });
             }
-            // Check again when a call has ended, or after a pause: another node may have introduced itself meanwhile.
+            // Another node may have introduced itself meanwhile, so also check again after a pause.
             tokio::select! {
                 Some(node) = calls.next() => {
                     called.remove(&node);
@@ -86,7 +79,6 @@ impl AdmissionControl {
         loop {
             tokio::time::sleep(CALL_EVERY).await;
             let nodes = self.nodes(peers);
-            // The nodes with higher ids come first, and then all nodes from the lowest id on.
             let mut round_robin = nodes.range(last_called + 1..).chain(&nodes);
             let next = round_robin.find(|(node, _)| **node != own);
             let Some((&node, &address)) = next else { continue };
@@ -95,10 +87,8 @@ impl AdmissionControl {
         }
     }
 
-    /// Introduce this process to one node. A response means that the node has admitted this process.
     async fn introduce(&self, peers: &Peers, node: NodeId, address: SocketAddr) {
         match peers.ask((node, address), INTRODUCE, &self.introduction(), ASK_TIME).await {
-            // The response is a header and a message body, which is empty here.
             Ok((introduction, _)) => {
                 if let Err(e) = self.record_introduction(node, introduction) {
                     tracing::warn!("cannot decode the membership of node {node}: {e}");
@@ -108,13 +98,12 @@ impl AdmissionControl {
         }
     }
 
-    /// What this node sends in an introduction, and in the response to one: its membership.
+    /// What this node sends in an introduction, and in the response to one.
     pub fn introduction(&self) -> MembersAt {
         MembersAt::from(&*self.metrics.membership())
     }
 
-    /// Record another node's introduction, or its response to ours. In both cases that node has checked this process in
-    /// the handshake, and so has admitted it.
+    /// Record another node's introduction, or its response to ours.
     pub fn record_introduction(&self, from: NodeId, introduction: MembersAt) -> Result<(), CodecError> {
         self.admitted_by.lock().insert(from);
         let membership: StoredMembership = introduction.try_into()?;
@@ -125,15 +114,12 @@ impl AdmissionControl {
         Ok(())
     }
 
-    /// The newest membership that is known here.
     pub fn newest_membership(&self) -> Arc<StoredMembership> {
         let own = self.metrics.membership();
         let received = self.received.lock();
         if received.log_id() > own.log_id() { received.clone() } else { own }
     }
 
-    /// The addresses of the members of the newest known membership. Before any membership is known, the addresses of
-    /// the configured nodes.
     pub(crate) fn nodes(&self, peers: &Peers) -> BTreeMap<NodeId, SocketAddr> {
         let newest = self.newest_membership();
         if Voters::of(&newest).is_empty() { peers.configured_addresses() } else { peers.addresses_of(&newest) }

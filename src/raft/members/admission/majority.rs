@@ -1,20 +1,13 @@
 //! Whether enough members have admitted this process, so that it may vote.
 //!
-//! A node whose disk was emptied, or is an old copy, has forgotten its votes, and must never vote again. So a new
-//! process *introduces* itself to the members, and each member *admits* it if its disk agrees with that member's
-//! records. One member may lack the newest records, so a majority must admit the process ([`super`]).
-//!
-//! Which majority counts? To insist on one particular membership could keep a sound node out forever. So a majority of
-//! any of these three is enough:
+//! To insist on one particular membership could keep a sound node out forever. So a majority of any of these three is
+//! enough:
 //!
 //! * The last membership in the node's own log. This is the usual case.
 //! * The last membership that the node knows to be committed. The last one in its log may belong to a change that was
 //!   never committed, and may need a voter that never responds.
 //! * The newest membership that the node has heard of. The members may have changed while the node was down, so that
-//!   those in its log no longer exist. Therefore both sides of an introduction send the membership that they know.
-//!
-//! A node that is the only voter, as far as it knows, would be a majority by itself. But other members may have joined
-//! that it does not know of. Such members connect to it regularly, so the node first waits for a short time.
+//!   those in its log no longer exist.
 
 use super::AdmissionControl;
 use crate::base::types::LogId;
@@ -24,23 +17,21 @@ use keelfs_net::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long the only known voter waits for other members to connect. This allows for one lost SYN packet, which TCP
-/// sends again after 1 s.
+/// How long the only known voter waits for members that it does not know of, which connect to it regularly. This allows
+/// for one lost SYN packet, which TCP sends again after 1 s.
 pub(super) const LISTEN_TIME: Duration = Duration::from_millis(1200);
 
 impl AdmissionControl {
-    /// Whether enough nodes have admitted this process. `waited` is how long it has been asking for admission.
+    /// `waited` is how long this process has been asking for admission.
     pub(super) fn may_vote(&self, peers: &Peers, own: NodeId, waited: Duration) -> bool {
         let metrics = self.metrics.now();
         let has_no_membership = Voters::of(&metrics.membership_config).is_empty();
-        // The three memberships of the list at the top of this file, in that order.
         let memberships = [metrics.membership_config, metrics.committed_membership_config, self.newest_membership()];
         let mut known: Vec<KnownVoters> = memberships
             .into_iter()
             .map(|membership| KnownVoters { entry: *membership.log_id(), voters: Voters::of(&membership) })
             .filter(|known| !known.voters.is_empty())
             .collect();
-        // While the node's own log contains no membership, the nodes in its configuration count as the voters.
         if has_no_membership {
             let configured = peers.configured.keys().copied().collect();
             known.push(KnownVoters { entry: None, voters: Voters::from([configured]) });
@@ -49,15 +40,13 @@ impl AdmissionControl {
     }
 }
 
-/// The voters of a known membership, and its log entry.
 pub(super) struct KnownVoters {
     pub(super) entry: Option<LogId>,
     pub(super) voters: Voters,
 }
 
-/// Whether a majority of any known membership has admitted this process. A membership in which this node is the only
-/// voter counts only after [`LISTEN_TIME`], and only if no newer membership is known. Otherwise a node that was once
-/// alone would admit itself, unchecked by the members that have joined since.
+/// A membership in which this node is the only voter counts only after [`LISTEN_TIME`], and only if no newer membership
+/// is known. Otherwise a node that was once alone would admit itself, unchecked by the members that have joined since.
 pub(super) fn is_admitted(
     known: &[KnownVoters],
     own: NodeId,

@@ -1,20 +1,16 @@
-//! Admission: the other members check a new process before it may vote.
+//! *Admission*: the other members check a new process before it may vote.
 //!
 //! A node whose disk was emptied, or is an old copy, has forgotten its votes and the entries that it acknowledged. It
 //! must never vote or acknowledge again under its node id. To reveal such a node, the replicated state records each
 //! node's data directory, the number of its last start, and how far its log reached ([`keelfs_fs::RejectionReason`]).
 //! In the handshake of every connection between nodes, each end checks the other against these records.
 //!
-//! Decision: a new process neither votes nor asks for votes before a majority, including itself, has admitted it. The
-//! check of a single member is not enough, because that member may lag behind, and lack the newest records. Waiting for
-//! a majority costs hardly any availability, because an election needs a majority anyway.
+//! Decision: a new process neither votes nor asks for votes before a majority, including itself, has admitted it. A
+//! single member may lag behind, and lack the newest records. Waiting for a majority costs hardly any availability,
+//! because an election needs a majority anyway.
 //!
-//! Unlike voting, receiving and acknowledging entries need not wait for that majority. That is safe: the leader that
-//! sends the entries has checked the process in the handshake, and the new entries that the process acknowledges are
-//! really on its disk.
-//!
-//! [`handshake`] checks other processes. [`introductions`] asks the members to admit this process, and [`majority`]
-//! decides when enough of them have done so.
+//! Receiving and acknowledging entries need not wait for that majority. The leader that sends the entries has checked
+//! the process in the handshake, and the new entries that the process acknowledges are really on its disk.
 
 mod handshake;
 mod introductions;
@@ -32,7 +28,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 use tokio::sync::SetOnce;
 
-/// The reason for refusing votes before the admission.
 pub const NOT_ADMITTED: &str = "this node has just started, and a majority has not admitted it yet";
 
 /// One start of a node.
@@ -47,14 +42,10 @@ struct Process {
 /// Which processes this node admits, and which members have admitted this process.
 #[derive(Default)]
 pub struct AdmissionControl {
-    /// openraft's current figures: the membership, and on a leader, which entries each node has acknowledged.
     pub metrics: SharedMetrics,
-    /// The replicated state, with the records of the nodes. Empty until the state is loaded. Until then, this node
-    /// connects to its peers only to repair its own log or Raft snapshot. It has no records to check them against, so
-    /// every handshake succeeds.
+    /// Empty until the state is loaded.
     pub published: OnceLock<Arc<Published>>,
-    /// For each node: its latest process that has passed [`AdmissionControl::check_log_end`], and when. A process is
-    /// checked only once. It sends the end of its log as of its start, so a later check could reject it wrongly.
+    /// For each node: its latest process that has passed [`AdmissionControl::check_log_end`], and when.
     checked: Mutex<BTreeMap<NodeId, (Process, Instant)>>,
     /// The `run` and the release of each node whose handshake has named no release.
     releases: Mutex<BTreeMap<NodeId, (u64, Release)>>,
@@ -62,10 +53,8 @@ pub struct AdmissionControl {
     rejected: SetOnce<Rejection>,
     /// Set when a majority has admitted this process.
     admitted: SetOnce<()>,
-    /// The nodes that have admitted this process so far.
     admitted_by: Mutex<BTreeSet<NodeId>>,
-    /// The newest membership that another node has sent. The members may have changed while this node was down, so a
-    /// majority of this membership can admit this process too.
+    /// The newest membership that another node has sent.
     received: Mutex<Arc<StoredMembership>>,
 }
 

@@ -1,15 +1,5 @@
 //! Refuses a change of the membership that would block the cluster, or leave old data on too few disks.
 //!
-//! Before it promotes, moves or removes a member, the leader checks the voters that the cluster would have afterwards.
-//! A majority of them must respond, and be able to store entries. For example, if one of three voters is down, no other
-//! one may be removed: the two remaining voters could commit nothing.
-//!
-//! The file data in a log entry is its *body*. A *data node* keeps the bodies. A *witness* votes too, but frees old
-//! bodies. So a cluster with witnesses needs two more checks:
-//!
-//! * The data nodes must outnumber the witnesses.
-//! * A majority of the voters must have the bodies that witnesses have freed, or be able to get them.
-//!
 //! In each check, the parameter `voters` is the future voters, whereas `self.voters` is the present ones. `what`
 //! describes the change for the text of a refusal, as in "removing node 3".
 
@@ -39,15 +29,13 @@ impl MembershipView {
         )))
     }
 
-    /// Check that a majority of these future voters is ready: neither full nor far behind.
     fn must_stay_ready(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
         let ready = voters.intersection(&self.ready).count();
         if ready > voters.len() / 2 {
             return Ok(());
         }
-        // If the present voters have no ready majority either, the change makes nothing worse. It is then enough that
-        // a majority of the future voters can store the one entry that changes the membership. Even a full member can
-        // do that, in the space that its log has set aside, if the member lacks no earlier entry.
+        // If the present voters have no ready majority either, the change makes nothing worse. It is then enough that a
+        // majority of the future voters can store the one entry that changes the membership.
         let is_blocked_already = !self.voters.have_majority(|node| self.ready.contains(&node));
         let able_to_store_change = voters.iter().filter(|node| self.can_store_membership(**node)).count();
         if is_blocked_already && able_to_store_change > voters.len() / 2 {
@@ -69,8 +57,7 @@ impl MembershipView {
             return Ok(());
         }
         must_outnumber(data_nodes.len(), voters.len() - data_nodes.len(), what, SHRINK_ADVICE)?;
-        // `covering` is the data nodes that are known to have the freed bodies. Any other data node can fetch them from
-        // its peers, but only if it is running.
+        // A data node that lacks the bodies can fetch them from its peers, but only if it is running.
         let not_covering = &data_nodes - &self.covering;
         let without_bodies = &not_covering - &self.responding;
         if data_nodes.len() - without_bodies.len() > voters.len() / 2 {

@@ -1,26 +1,17 @@
 //! The rules for changes of the membership.
 //!
-//! A new node is a *learner* first: it receives the log and does not vote. When it has caught up, the leader makes it a
-//! *voter*, if that is its purpose. A node that replaces another one takes its place in the same step. While voters
-//! change, two sets of voters count (joint consensus), so any number of them may change together, and two majorities
-//! always have a common node. (Ongaro's thesis, chapter 4; openraft, `docs/cluster_control/joint-consensus.md`.)
+//! A new node is a learner first. When it has caught up, the leader makes it a voter, if that is its purpose. A node
+//! that replaces another one takes its place in the same step. Voters change by joint consensus, so any number of them
+//! may change together. (Ongaro's thesis, chapter 4; openraft, `docs/cluster_control/joint-consensus.md`.)
 //!
 //! This module refuses unsafe changes before openraft is asked. For example, one of three voters is down, and the
-//! operator removes another one. openraft would begin that change, but finishing it needs both remaining voters, and
-//! one of them is down. No other entry could be committed either until the failed node is back. So the removal is
-//! refused. A member that has only just failed must not mislead this check, so a member counts as alive only if it has
-//! responded since the change was requested.
-//!
-//! A second rule concerns *witnesses*, voters that free older file data. Every majority must contain a *data node*,
-//! which keeps that data, so the data nodes must remain a majority of the voters.
+//! operator removes another one. openraft would begin that change, but could commit neither it nor any other entry
+//! until the failed node is back. A member that has only just failed must not mislead this check, so a member counts as
+//! alive only if it has responded since the change was requested.
 //!
 //! Decision: the membership itself records what each learner is to become, its *target role*, and every leader acts on
 //! that. So `join` need not wait until the new node has caught up, and a change of leaders does not matter. If a leader
 //! fails while there are two sets of voters, the next leader finishes the change.
-//!
-//! All decisions are made on a [`view`] of the members. [`requests`] checks what an operator asks for, and [`steps`]
-//! finds what the leader does by itself. Both apply the two rules above, which are in [`majorities`]. [`errors`] says
-//! why a change was not made.
 
 mod errors;
 mod majorities;

@@ -1,16 +1,5 @@
-//! The checks of the changes that an operator requests: to add, move, promote or remove members.
-//!
-//! openraft would begin even a change that leaves the cluster without a working majority, so the leader checks each
-//! request first ([`super`]).
-//!
-//! A new node begins as a *learner*, which receives the log and does not vote. Its *target role*, `becomes`, says what
-//! happens once it has caught up: it stays a learner, becomes a voter, or becomes a voter `Instead` of another member.
-//!
-//! A *witness* is a voter that keeps only recent file data. The other voters, the *data nodes*, keep all data, and must
-//! outnumber the witnesses.
-//!
-//! Each method `may_…` checks one kind of request, with the help of the methods `must_…`. A check changes nothing. A
-//! text such as "moving node 3" that is passed to a check names the change in the message of a refusal.
+//! The checks of the changes that an operator requests: to add, move, promote or remove members. A check changes
+//! nothing.
 
 use super::errors::{MemberError, listed};
 use super::majorities::must_outnumber;
@@ -20,7 +9,6 @@ use keelfs_protocol::{Member, NodeKind, TargetRole};
 use std::collections::BTreeSet;
 
 impl MembershipView {
-    /// Check the addition of a learner at this address, with this target role.
     pub fn may_add(&self, address: &NodeAddress, becomes: TargetRole) -> Result<(), MemberError> {
         let replaced = match becomes {
             TargetRole::Instead(old) => {
@@ -43,15 +31,13 @@ impl MembershipView {
         self.must_not_be_changing()
     }
 
-    /// The learner that is about to replace the member `old`.
     fn learner_replacing(&self, old: NodeId) -> Option<NodeId> {
         let voters = self.voters.all();
         let mut learners = self.nodes.iter().filter(|(node, _)| !voters.contains(node));
         learners.find(|(_, member)| member.becomes == TargetRole::Instead(old)).map(|(node, _)| *node)
     }
 
-    /// The kind of a new node for which the operator has chosen none: a witness if it replaces a witness, and otherwise
-    /// a data node.
+    /// The kind of a new node for which the operator has chosen none.
     pub fn default_kind(&self, becomes: TargetRole) -> NodeKind {
         match becomes {
             TargetRole::Instead(old) if self.witnesses.contains(&old) => NodeKind::Witness,
@@ -59,10 +45,8 @@ impl MembershipView {
         }
     }
 
-    /// Check the addition of a witness with this target role. The data nodes must still outnumber the witnesses
-    /// afterwards, or the new witness could never become a voter.
+    /// The data nodes must still outnumber the witnesses afterwards, or the new witness could never become a voter.
     pub fn may_add_witness(&self, becomes: TargetRole) -> Result<(), MemberError> {
-        // A witness that replaces a witness changes neither number.
         let replaces_witness = matches!(becomes, TargetRole::Instead(old) if self.witnesses.contains(&old));
         if replaces_witness {
             return Ok(());
@@ -88,7 +72,7 @@ impl MembershipView {
         voters
     }
 
-    /// Check a change of a member's address. Returns the member with its new address, or `None` if it has that already.
+    /// Returns the member with its new address, or `None` if it has that already.
     ///
     /// The voters stay the same, so this needs no joint consensus. An address only says where to connect, and both ends
     /// of a connection check the other's node id. So the change is safe unless two processes run with the same id.
@@ -106,19 +90,14 @@ impl MembershipView {
         Ok(Some(Member { address: address.to_string(), ..member.clone() }))
     }
 
-    /// Check the promotion of a learner to a voter.
     pub fn may_promote(&self, node: NodeId) -> Result<(), MemberError> {
         self.must_be_promotable(node)?;
-        // Witnesses free older file data. A majority of the future voters must have that data, or be able to fetch it.
-        // `None`: the learner replaces no member.
         self.must_keep_data(&self.voters_with(node, None), &format!("promoting node {node}"))
     }
 
-    /// Check that this learner runs and has caught up, and that the voters would work with it.
     pub(super) fn must_be_promotable(&self, node: NodeId) -> Result<(), MemberError> {
         self.must_be_member(node)?;
         self.must_not_be_changing()?;
-        // A member is in `started` once the replicated state has recorded a start of its process.
         if !self.responding.contains(&node) || !self.started.contains(&node) {
             return Err(format!("node {node} does not answer: start it, and promote it when it has caught up").into());
         }
@@ -129,7 +108,6 @@ impl MembershipView {
         self.must_have_working_majority(&self.voters_with(node, None), &format!("promoting node {node}"))
     }
 
-    /// Check that this member can and should become the leader.
     pub fn may_lead(&self, node: NodeId) -> Result<(), MemberError> {
         self.must_be_member(node)?;
         self.must_not_be_changing()?;
@@ -149,7 +127,7 @@ impl MembershipView {
         Err(format!("node {node} {fault}").into())
     }
 
-    /// Check the removal of these members: either only voters, or only learners.
+    /// The members must be either only voters, or only learners.
     pub fn may_remove(&self, nodes: &BTreeSet<NodeId>) -> Result<(), MemberError> {
         for node in nodes {
             self.must_be_member(*node)?;
@@ -169,18 +147,15 @@ impl MembershipView {
         self.must_have_working_majority(&remaining, &what)
     }
 
-    /// The member with this id, or a refusal that lists the members.
     fn must_be_member(&self, node: NodeId) -> Result<&Member, MemberError> {
         let list = || listed(self.nodes.keys());
         self.nodes.get(&node).ok_or_else(|| format!("node {node} is not a member: the members are {}", list()).into())
     }
 
-    /// Check that no other change is in progress.
     fn must_not_be_changing(&self) -> Result<(), MemberError> {
         if self.voters.are_changing() || !self.committed { Err(MemberError::InProgress) } else { Ok(()) }
     }
 
-    /// The node with this address, other than `except`.
     fn node_at(&self, address: &NodeAddress, except: Option<NodeId>) -> Option<NodeId> {
         let mut others = self.nodes.iter().filter(|(node, _)| Some(**node) != except);
         others.find(|(_, member)| member.address.parse().as_ref() == Ok(address)).map(|(node, _)| *node)

@@ -1,8 +1,5 @@
-//! What the leader knows about the members when it decides about a change of the membership.
-//!
-//! A change is safe only if a majority of the future voters works and has the data ([`super`]). So the leader must know
-//! which members respond, how far they lag, and which have space. These facts come from openraft's metrics, the state,
-//! the log and the reports of the disks. They are collected once, so all checks of a change see the same facts.
+//! What the leader knows about the members when it decides about a change of the membership. The facts are collected
+//! once, so all checks of a change see the same facts.
 
 use crate::base::types::{LogId, Types};
 use crate::members::catching_up::{BEHIND_BYTES, CLOSE_BYTES};
@@ -23,13 +20,10 @@ pub(super) const LAG_ENTRIES_MAX: u64 = 256;
 /// A member that lacks so many entries is far behind. With fewer, it may be only a moment behind.
 const BEHIND_ENTRIES: u64 = 5000;
 
-/// The membership and the condition of each member at one moment, as the leader sees them.
 #[derive(Clone, Debug)]
 pub struct MembershipView {
-    /// This node, the leader.
     pub own: NodeId,
     pub voters: Voters,
-    /// All members: the voters, and the *learners*, which receive the log and do not vote.
     pub nodes: BTreeMap<NodeId, Member>,
     /// The log entry of this membership.
     pub entry: Option<LogId>,
@@ -40,22 +34,20 @@ pub struct MembershipView {
     /// The responding members that can store the next change now: they are neither full nor far behind. The others
     /// still vote, but a majority that depends on them commits no data.
     pub ready: BTreeSet<NodeId>,
-    /// How many of the leader's entries each member may still lack. Not listed: members of unknown progress.
+    /// Members of unknown progress are not listed.
     pub lags: BTreeMap<NodeId, u64>,
     /// How many bytes of applied entries each other member lacks.
     pub lacking_bytes: BTreeMap<NodeId, u64>,
     /// The members that have run at least once: the state has recorded a start of their process.
     pub started: BTreeSet<NodeId>,
-    /// The members that free the file data (the *bodies*) of all entries up to a log index, the *horizon*. The other
-    /// members are *data nodes*.
     pub witnesses: BTreeSet<NodeId>,
-    /// The data nodes that *cover* the horizon: they are known to have all needed bodies up to that index.
+    /// The data nodes that are known to have all needed bodies up to the horizon.
     pub covering: BTreeSet<NodeId>,
 }
 
 impl MembershipView {
-    /// Collect the facts. A member counts as responding if its last response is at most `within` old. It
-    /// counts as behind if it lacks the entry `due`.
+    /// A member counts as responding if its last response is at most `within` old. It counts as behind if it lacks the
+    /// entry `due`.
     pub fn new(
         metrics: &RaftMetrics<Types>,
         state: &State,
@@ -81,15 +73,13 @@ impl MembershipView {
             lacking_bytes,
             started: nodes.keys().copied().filter(|node| state.node_start(*node).is_some()).collect(),
             witnesses: nodes.keys().copied().filter(|node| state.is_witness(*node)).collect(),
-            // `covered_by` is the index up to which a data node has all needed bodies. For a witness, it is `None`,
-            // which is less than every `Some`.
+            // For a witness, `covered_by` is `None`.
             covering: nodes.keys().copied().filter(|node| state.covered_by(*node) >= Some(state.horizon())).collect(),
             nodes,
         }
     }
 
-    /// Whether the member can store the entry that changes the membership. A member with a full disk can do so too,
-    /// because it has a reserve for such entries, but only if it lacks no earlier entry.
+    /// A member with a full disk can store that entry in its reserve, but only if it lacks no earlier entry.
     pub fn can_store_membership(&self, node: NodeId) -> bool {
         self.ready.contains(&node) || (self.responding.contains(&node) && self.lags.get(&node) == Some(&0))
     }
@@ -100,13 +90,11 @@ impl MembershipView {
         lacks_few_entries && lacks_few_bytes
     }
 
-    /// The voters after the learner `node` has become one of them, in place of `instead`.
     pub fn voters_with(&self, node: NodeId, instead: Option<NodeId>) -> BTreeSet<NodeId> {
         self.voters.all().into_iter().filter(|voter| Some(*voter) != instead).chain([node]).collect()
     }
 }
 
-/// Whether a member needs a Raft snapshot, or lacks many entries, many bytes, or the entry `due`.
 fn is_far_behind(
     metrics: &RaftMetrics<Types>,
     lacking_bytes: &BTreeMap<NodeId, u64>,
@@ -118,7 +106,6 @@ fn is_far_behind(
     // `last`.
     let lag = lag(metrics, node).unwrap_or(last);
     let last_on_member = last - lag;
-    // The member lacks entries that this node has purged, and can no longer send.
     let needs_snapshot = metrics.purged.is_some_and(|purged| purged.index > last_on_member);
     let lacks_many_bytes = lacking_bytes.get(&node).is_some_and(|bytes| *bytes >= BEHIND_BYTES);
     needs_snapshot || lag >= BEHIND_ENTRIES || lacks_many_bytes || last_on_member < due.0

@@ -1,8 +1,5 @@
 //! How the leader decides whether the disks have space for a command that adds data ([`keelfs_fs::Command::grows`]).
 //!
-//! The state machine cannot refuse a command for lack of space, because the replicas' disks differ. So the leader
-//! decides before it proposes the command, by its [estimates](super::estimates) of the voters' space:
-//!
 //! | the leader's disk | a majority has space | then |
 //! |---|---|---|
 //! | has space | yes, or no majority responds at all | propose |
@@ -10,14 +7,11 @@
 //! | is full | yes | transfer leadership to a node with space, which proposes |
 //! | is full | no | refuse: `NoSpace` |
 //!
-//! Witnesses need one more rule. A *data node* keeps all file data. A *witness* votes too, but keeps file data only
-//! until enough data nodes have it. Suppose that the voters are the leader, a data node that is far behind, and a
-//! witness:
+//! Witnesses need one more rule. Suppose that the voters are the leader, a data node that is far behind, and a witness:
 //!
 //! 1. The witness may free data only when both data nodes have it. So its disk becomes full.
 //! 2. The leader and the lagging node are a majority with space, so by the table, the leader would go on proposing.
-//! 3. But the lagging node cannot acknowledge new entries yet. So each commit needs the witness, and uses its
-//!    *reserve*, the space that the log has set aside for a full disk.
+//! 3. But the lagging node cannot acknowledge new entries yet. So each commit needs the witness, and uses its reserve.
 //! 4. When that reserve is used up, nothing can be committed until the lagging node has caught up.
 //!
 //! So while a witness is full, a node that is far behind counts as full too, and the leader refuses in step 2.
@@ -30,11 +24,9 @@ use std::time::{Duration, Instant};
 /// How long a full leader tries to transfer leadership.
 const TRANSFER_TIME: Duration = Duration::from_secs(5);
 
-/// What a leader does with a command that makes the tree grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     Propose,
-    /// A majority has space, and this node has none: another one should lead.
     Transfer,
     Refuse,
 }
@@ -48,7 +40,6 @@ pub enum TransferAttempt {
     Failed,
 }
 
-/// What is known about the disk of one voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DiskState {
     Silent,
@@ -57,15 +48,14 @@ pub(super) enum DiskState {
 }
 
 impl Disks {
-    /// As the leader, decide about a command that makes the tree grow. `in_flight` is the bytes of the proposals in
-    /// progress, which count as written already.
+    /// `in_flight` is the bytes of the proposals in progress, which count as written already.
     pub fn decide(&self, voters: &Voters, in_flight: u64) -> Decision {
         let has_full_witness = self.free_on_witnesses(in_flight) < FULL_BYTES;
         let is_full = |node, free| free < FULL_BYTES || (has_full_witness && self.is_far_behind(node));
         let first_decision = *self.known.lock().first_decision.get_or_insert_with(Instant::now);
         let is_new_leader = first_decision.elapsed() < SILENT_AFTER;
         decide(voters, self.own, |node| match self.free_at(node, in_flight) {
-            // A new leader may not have got the node's first report yet, and assumes that the node has space.
+            // A new leader may not have got the node's first report yet.
             None if is_new_leader => DiskState::HasSpace,
             None => DiskState::Silent,
             Some(bytes) if is_full(node, bytes) => DiskState::Full,
@@ -87,7 +77,7 @@ impl Disks {
         self.known.lock().transferring_since.is_some_and(|since| since.elapsed() < TRANSFER_TIME)
     }
 
-    /// Forget the times of this node's leadership, because it does not lead.
+    /// Call this while another node leads.
     pub fn forget_leadership(&self) {
         let mut known = self.known.lock();
         known.transferring_since = None;
@@ -95,7 +85,7 @@ impl Disks {
     }
 }
 
-/// Decide by the table at the top of this file. `own` is the leader, and `state` tells the state of each voter's disk.
+/// Decide by the table at the top of this file.
 pub(super) fn decide(voters: &Voters, own: NodeId, state: impl Fn(NodeId) -> DiskState) -> Decision {
     let majority_has_space = voters.have_majority(|node| state(node) == DiskState::HasSpace);
     let majority_responds = voters.have_majority(|node| state(node) != DiskState::Silent);

@@ -1,16 +1,12 @@
 //! How much space the disks of the members have, and what that means for commands.
 //!
-//! No change may be left half done because a disk is full. So the leader predicts the space on each disk from the
-//! followers' reports ([`estimates`]), and refuses a command that would not fit before proposing it ([`leader`]). A
-//! follower checks the space for the entries that it receives ([`follower`]). This file measures this node's own disk.
+//! No change may be left half done because a disk is full. The state machine cannot refuse a command for lack of space:
+//! it must return the same on all replicas, and their disks differ. So the leader predicts the space on each disk
+//! ([`estimates`]), and refuses a command that would not fit before proposing it ([`leader`]).
 //!
 //! Commands that do not make the tree grow are proposed even on full disks. Most important are deletions, by which a
-//! full cluster can be emptied. These commands use the *reserve*: space that the log has set aside for a full disk
-//! ([`keelfs_log::FreeSpace`]). If a leader's reserve is used up too, it proposes nothing until there is space or
-//! another node leads.
-//!
-//! The state machine never refuses a command for lack of space: it must return the same on all replicas, and their
-//! disks differ.
+//! full cluster can be emptied. These commands use the log's reserve ([`keelfs_log::FreeSpace`]). If a leader's reserve
+//! is used up too, it proposes nothing until there is space or another node leads.
 
 mod estimates;
 mod follower;
@@ -35,18 +31,15 @@ pub const RECORD_BYTES: usize = 168;
 const FULL_BYTES: u64 = BODY_BYTES_MAX as u64;
 /// The last part of the reserve, which only votes and the few entries that Raft itself creates may use.
 const VOTES_BYTES: u64 = 1 << 20;
-/// How long a measurement of this node's disk is reused.
 const MEASURE_AGAIN: Duration = Duration::from_millis(50);
 /// A disk with less space is nearly full: no measurement is reused, and unused bodies are freed as soon as possible.
 const NEARLY_FULL_BYTES: u64 = 256 << 20;
 /// A peer whose last report is older than this counts as unreachable.
 pub const SILENT_AFTER: Duration = Duration::from_secs(5);
 
-/// What this node knows about the members' disks.
 pub struct Disks {
     own: NodeId,
     log: Log,
-    /// The last measurement of this node's disk, and its time.
     measured: Mutex<Option<(Instant, FreeSpace)>>,
     /// Bytes of entries that were accepted from a leader and may not be written yet.
     accepted: AtomicU64,
@@ -55,10 +48,8 @@ pub struct Disks {
     shortage: Notify,
 }
 
-/// What the peers have reported, and when this node has last acted on a lack of space.
 #[derive(Default)]
 struct KnownSpace {
-    /// The last report of each peer, and when it arrived.
     peers: BTreeMap<NodeId, (Instant, DiskReport)>,
     witnesses: BTreeSet<NodeId>,
     /// When this node last refused entries. `None`: it never has, or has accepted entries since.
@@ -81,11 +72,6 @@ impl Disks {
         }
     }
 
-    /// The space on this node's disk, counted in three ways:
-    ///
-    /// * `free` excludes the reserve.
-    /// * `with_reserve` includes the reserve except for its last log segment, which bodies may not use.
-    /// * `all` includes the whole reserve, even the `VOTES_BYTES` at the end of that segment.
     pub fn free_space(&self) -> FreeSpace {
         let mut measured = self.measured.lock();
         match *measured {
@@ -98,11 +84,9 @@ impl Disks {
         }
     }
 
-    /// What this node reports to the leader about its disk.
-    ///
-    /// `durable` is the last entry on this disk. The later entries will still take space, so the leader subtracts their
-    /// size from `free`. Therefore `durable` is read first: an entry that is written between the two reads is then
-    /// counted twice, whereas in the other order it would not be counted at all.
+    /// The leader subtracts the size of the entries after `durable` from `free`. Therefore `durable` is read first: an
+    /// entry that is written between the two reads is then counted twice, whereas in the other order it would not be
+    /// counted at all.
     pub fn report(&self) -> DiskReport {
         let durable = self.log.state().durable.map_or(0, |id| id.index);
         DiskReport { free: self.free_space().free, durable }
@@ -119,7 +103,7 @@ impl Disks {
     }
 
     /// Whether even the reserve is used up, so that this leader must not append any more. `in_flight` is the bytes of
-    /// the proposals in progress. What remains is for votes, and for the few entries that Raft itself creates.
+    /// the proposals in progress.
     pub fn is_exhausted(&self, in_flight: u64) -> bool {
         self.free_space().all < VOTES_BYTES + in_flight
     }

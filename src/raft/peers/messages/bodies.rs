@@ -1,11 +1,4 @@
-//! How bulk data is laid out in a [message](super) between nodes.
-//!
-//! A message has a *header*, which is a serialized value, and a *message body* of plain bytes. Both travel in one
-//! *frame*, whose size is limited. The message body carries one of two kinds of data:
-//!
-//! * The bodies of log entries, without separators, because the header gives their lengths. For example, three entries
-//!   with the bodies "ab", "" and "c" travel as the lengths 2, 0 and 1, and the message body "abc".
-//! * *Items*, the pieces into which a state is split for a Raft snapshot. Each item follows its own length, of 4 bytes.
+//! Puts the bodies of entries, and the items of a state, into the body of a [message](super).
 
 use crate::base::types::body_length;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -22,15 +15,19 @@ pub struct PackedEntry {
     body_length: u32,
 }
 
-/// What a peer has found for one requested body.
 #[derive(Serialize, Deserialize)]
 pub enum FetchedBody {
     /// The requested body is the next `length` bytes of the message's body.
-    Here { length: u32 },
+    Here {
+        length: u32,
+    },
     /// No file refers to the body in the committed state at index `at`.
-    Dead { at: u64 },
-    /// The body is missing or damaged.
-    Unreadable { why: String },
+    Dead {
+        at: u64,
+    },
+    Unreadable {
+        why: String,
+    },
 }
 
 /// Split entries into the part for the header, and all bodies in order.
@@ -79,7 +76,7 @@ pub fn take(bytes: &mut Bytes, length: usize) -> Result<Bytes, CodecError> {
     }
 }
 
-/// Check that calls of [`take`] have consumed the whole body of a message. Fails if bytes are left.
+/// Check that calls of [`take`] have consumed the whole body of a message.
 pub fn taken(bytes: &Bytes) -> Result<(), CodecError> {
     match bytes.len() {
         0 => Ok(()),
@@ -87,7 +84,7 @@ pub fn taken(bytes: &Bytes) -> Result<(), CodecError> {
     }
 }
 
-/// Append an item to a message body. `false`: it does not fit into the frame.
+/// `false`: the item does not fit into the frame.
 pub fn push_item(body: &mut BytesMut, item: &Bytes) -> bool {
     let fits = body.len() + 4 + item.len() <= FRAME_BODY_BYTES_MAX;
     if fits {
@@ -97,7 +94,6 @@ pub fn push_item(body: &mut BytesMut, item: &Bytes) -> bool {
     fits
 }
 
-/// Split a message body into the items that [`push_item`] has appended.
 pub fn items(mut body: Bytes) -> Result<Vec<Bytes>, CodecError> {
     let mut items = Vec::new();
     while !body.is_empty() {

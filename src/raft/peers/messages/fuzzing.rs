@@ -1,14 +1,11 @@
-//! The decoders of the messages between nodes, behind one function that fuzz tests call.
-//!
-//! No bytes from the network may make a decoder panic, so the tests feed it arbitrary messages. A request and its
-//! response have the same *kind*, but headers of different types. Where two types are tried below, one is the request's
-//! and the other the response's. The comment of each kind in [`super`] says what its headers mean.
+//! The decoders of the messages between nodes, behind one function that fuzz tests call. No bytes from the network may
+//! make a decoder panic.
 
 use super::*;
 use std::ops::Range;
 
-/// For fuzz tests: whether the message can be decoded as a request of its kind, or for some kinds as a response.
-/// [`INTRODUCE`] and [`LEASE`] are not covered, and give `false` like an unknown kind.
+/// Whether the message can be decoded as a request of its kind, or for some kinds as a response. [`INTRODUCE`] and
+/// [`LEASE`] are not covered, and give `false` like an unknown kind.
 pub fn is_decodable(message: &Message) -> bool {
     fn is<T: DeserializeOwned>(message: &Message) -> bool {
         header::<T>(message).is_ok()

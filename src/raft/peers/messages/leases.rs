@@ -1,7 +1,4 @@
 //! The headers of the messages by which a node gets a [lease](crate::leases) from the leader.
-//!
-//! A lease lets a node answer reads for a short time without asking the leader. In return, the node reports each entry
-//! that it has heard of, and the leader makes no entry visible before that report has come or the lease has ended.
 
 use bytes::Bytes;
 use keelfs_net::Message;
@@ -15,9 +12,7 @@ pub struct LeaseRequest {
     pub run: u64,
     /// The leader's term, as the sender knows it.
     pub term: u64,
-    /// The sender has heard the entries up to this index: neither it nor its clients give answers that these entries
-    /// outdate. 0 if the sender has received no entry of the term `term` yet: its log may then end with entries that
-    /// the leader will replace.
+    /// The sender has heard the entries up to this index. 0 if it has received no entry of `term` yet.
     pub heard: u64,
     /// The sender gives its lease back.
     pub ends: bool,
@@ -27,11 +22,9 @@ pub struct LeaseRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LeaseAnswer {
     pub term: u64,
-    /// The index of the leader's last entry. The holder of a new lease must apply that entry before it answers any
-    /// read. The leader may have made the entries up to this one visible without waiting for the holder's report.
+    /// The index of the leader's last entry, which a new leaseholder must apply before it answers any read.
     pub first: u64,
-    /// How long the lease lasts on the leader, from when the request arrived there. The holder counts from when it sent
-    /// the request, so that the lease ends earlier for the holder. 0: no lease is granted.
+    /// How long the lease lasts on the leader, from when the request arrived there. 0: no lease is granted.
     pub micros: u64,
 }
 
@@ -42,7 +35,7 @@ pub fn with_lease_delay(response: Message, delay: Duration) -> Message {
     Message { body: Bytes::copy_from_slice(&micros.to_le_bytes()), ..response }
 }
 
-/// The delay in the body of a [`LeaseAnswer`]. Zero if the leader runs an earlier release, which sends none.
+/// Zero if the leader runs an earlier release, which sends no delay.
 pub fn lease_delay(body: &[u8]) -> Duration {
     let micros = body.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
     Duration::from_micros(micros.into())

@@ -5,12 +5,10 @@
 //!
 //! * For [`APPEND`], [`FETCH_ENTRIES`] and [`FETCH_BODIES`], it contains the bodies of log entries, one after the
 //!   other. The header gives their lengths.
-//! * For [`SNAPSHOT_ITEMS`] and [`FETCH_STATE`], it contains *items*: the pieces of bounded size into which a state is
+//! * For [`SNAPSHOT_ITEMS`] and [`FETCH_STATE`], it contains *items*: the parts of bounded size into which a state is
 //!   split for a Raft snapshot. Each item follows its length (u32, little endian).
 //!
-//! A message travels in one *frame*, whose size is limited. "Snapshot" always means a Raft snapshot here.
-//!
-//! This file lists the kinds. The comment of each kind names the header of the request, and that of the response.
+//! A message travels in one frame. "Snapshot" always means a Raft snapshot here.
 
 mod appends;
 mod bodies;
@@ -34,9 +32,9 @@ use serde::{Serialize, de::DeserializeOwned};
 
 /// Entries, or a heartbeat. Request: [`appends::Append`]. Response: [`Appended`].
 pub const APPEND: u8 = 1;
-/// Asks for a vote. Request: [`VoteRequest`]. Response: [`VoteAnswer`].
+/// Request: [`VoteRequest`]. Response: [`VoteAnswer`].
 pub const VOTE: u8 = 2;
-/// Asks whether the receiver would grant a vote. Request and response are those of [`VOTE`].
+/// Request and response are those of [`VOTE`].
 pub const PRE_VOTE: u8 = 3;
 /// Transfers leadership. Request: [`Transfer`]. Response: [`Transferred`].
 pub const TRANSFER: u8 = 4;
@@ -60,31 +58,26 @@ pub const HASH_AT: u8 = 11;
 /// Asks for the next items of the receiver's state. Request: how many of these requests the sender has made before in
 /// this transfer, so 0 begins a transfer. Response: [`FetchedState`], with the items in the message body.
 pub const FETCH_STATE: u8 = 12;
-/// Asks for *admission*, the members' check of a starting node before it may vote. Request: the membership that the
-/// sender knows. Response: the membership that the receiver knows. The handshake of the connection has exchanged all
-/// else that admission needs.
+/// Asks for admission. Request and response: the membership that each side knows. The handshake has exchanged all else
+/// that admission needs.
 pub const INTRODUCE: u8 = 13;
-/// The leader asks which formats of the state a member can read, so that it raises the format only when all can follow.
-/// Request: the newest format that the sender reads. Response: the newest one that the receiver reads.
+/// Request and response: the newest format of the state that each side reads.
 pub const FORMAT_READ: u8 = 14;
-/// A new leader asks how much time has passed without a leader. Only the *stamps* that leaders put on entries advance
-/// the cluster time, so it has stood still meanwhile. Request: the term of the last stamped entry. Response: the
-/// cluster time of the last stamp that the receiver has seen, plus the time that has passed since then. `None`: the
-/// receiver's last stamp is not of that term.
+/// A new leader asks about the downtime. Request: the term of the last stamped entry. Response: the receiver's estimate
+/// of the cluster time, or `None` if its last stamp is not of that term.
 pub const TIME_PASSED: u8 = 15;
-/// A node that serves reads asks the leader for a [lease](crate::leases) or returns it, and reports for which entries
-/// it and its clients have stopped giving older answers. Request: [`LeaseRequest`]. Response: [`LeaseAnswer`].
+/// Asks the leader for a [lease](crate::leases) or returns it, and reports what the sender has heard. Request:
+/// [`LeaseRequest`]. Response: [`LeaseAnswer`].
 pub const LEASE: u8 = 16;
-/// The leader asks a data node how far its snapshot reaches, to decide how far the horizon ([`HORIZON`]) may rise.
-/// Request: the index that the leader wants covered. If the receiver has applied that entry and its newest snapshot
-/// ends earlier, the receiver begins another snapshot. Response: the index of the newest finished snapshot.
+/// The leader asks a data node how far its snapshot reaches. Request: the index that the leader wants covered. If the
+/// receiver has applied that entry and its newest snapshot ends earlier, the receiver begins another snapshot.
+/// Response: the index of the newest finished snapshot.
 pub const COVERED: u8 = 17;
-/// The leader tells a *witness*, a node that keeps only recent file data, the *horizon*. That is the index up to which
-/// witnesses may free all bodies, because the snapshots of enough data nodes cover these entries. Request: the horizon,
-/// as a committed entry has set it. The response is empty.
+/// The leader tells a witness the horizon. Request: the horizon, as a committed entry has set it. The response is
+/// empty.
 pub const HORIZON: u8 = 18;
 /// A node with a full disk asks which bodies it may free. Request: the indexes of entries. Response: those of the
-/// entries that the receiver has applied, and whose bodies are *dead*, which means that no file refers to them.
+/// entries that the receiver has applied, and whose bodies are dead.
 pub const DEAD_BODIES: u8 = 19;
 /// A node with a full disk asks how much space it needs to catch up. Request: the index of an entry. Response: the disk
 /// space, in bytes, of the bodies from that entry on that are not dead.
@@ -92,17 +85,15 @@ pub const LIVE_BYTES: u8 = 20;
 /// The leader tests its link to a voter. Both headers are empty, and the response has the message body of the request.
 pub const ECHO: u8 = 21;
 
-/// A message with this header.
 pub fn message<T: Serialize>(kind: u8, header: &T, body: Bytes) -> Result<Message, CodecError> {
     Ok(Message { kind, header: payload::encode_formatted("message", header)?, body })
 }
 
-/// A response with this header and no body. If the header cannot be encoded, the response is a refusal.
+/// If the header cannot be encoded, the response is a refusal.
 pub fn answer<T: Serialize>(kind: u8, answer: &T) -> Message {
     message(kind, answer, Bytes::new()).unwrap_or_else(|e| Message::refused(e.to_string()))
 }
 
-/// Decode the header of a message.
 pub fn header<T: DeserializeOwned>(message: &Message) -> Result<T, CodecError> {
     payload::decode_formatted("message", &message.header)
 }

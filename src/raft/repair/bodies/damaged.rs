@@ -1,11 +1,4 @@
-//! Replaces one damaged or missing *body*, the file data of a log entry, with the copy of a peer.
-//!
-//! When a read of a file or the scrub finds that a body fails its checksums, another node usually has an intact copy.
-//! Only a *needed* body is fetched: one to which a file refers. A witness keeps only recent bodies, and so does not
-//! need the older ones.
-//!
-//! Each read of a damaged body asks for its repair, and a program may read the body all the time. So [`repair_body`]
-//! does not try the same body again within [`REPAIR_AGAIN_AFTER`], unless the last try has succeeded.
+//! Replaces one damaged or missing body with the copy of a peer.
 
 use super::fetcher::{FetchReason, Fetcher};
 use crate::parts::Parts;
@@ -17,7 +10,8 @@ use std::time::{Duration, Instant};
 
 /// The most bodies that are being repaired, or wait for another try.
 const REPAIRING_MAX: usize = 1024;
-/// The pause after a failed repair of a body.
+/// The pause after a failed repair. Each read of a damaged body asks for its repair, and a program may read the body
+/// all the time.
 const REPAIR_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// Fetch a body that this node needs, and which is damaged or missing here.
@@ -26,15 +20,12 @@ pub async fn fetch_body(parts: &Parts, index: LogIndex) -> io::Result<()> {
     if !parts.needs_body(index) {
         return Err(unneeded());
     }
-    // Ask the data nodes before the witnesses, and among them the leader first.
     let mut sources = parts.current_peers();
     let leader = parts.metrics.now().current_leader;
     sources.sort_by_key(|(node, _)| (parts.published.state().is_witness(*node), Some(*node) != leader));
 
     let mut fetcher =
         Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, reason: FetchReason::Repair };
-    // `fetch` stores the body, unless a peer says that the body is *dead*: no file refers to it in that peer's state.
-    // `dead` then lists the body, and nothing was fetched.
     let dead = fetcher.fetch(vec![index.0]).await?;
     if dead.is_empty() { Ok(()) } else { Err(unneeded()) }
 }
@@ -49,17 +40,16 @@ pub async fn repair_body(parts: &Parts, recent: &Mutex<BTreeMap<u64, Instant>>, 
     match fetch_body(parts, index).await {
         Ok(()) => {
             tracing::warn!("repaired the body of entry {} with a peer's copy: {damage}", index.0);
-            // End the pause, so that new damage to this body is repaired at once.
+            // New damage to this body must be repaired at once.
             recent.lock().remove(&index.0);
         }
-        // A body that is not needed, for example because its file was deleted meanwhile, is no loss to report.
+        // A body whose file was deleted meanwhile is no loss to report.
         Err(_) if !parts.needs_body(index) => {}
         Err(why) => tracing::error!("cannot repair the body of entry {}: {damage}; {why}", index.0),
     }
 }
 
-/// Returns whether a repair of this body may begin now. If so, no further one may begin for [`REPAIR_AGAIN_AFTER`],
-/// unless this one succeeds. While `recent` has [`REPAIRING_MAX`] bodies, no repair begins.
+/// Returns whether a repair of this body may begin now, and if so, records it in `recent`.
 fn begin_attempt(recent: &mut BTreeMap<u64, Instant>, index: LogIndex, now: Instant) -> bool {
     recent.retain(|_, until| *until > now);
     if recent.len() >= REPAIRING_MAX || recent.contains_key(&index.0) {

@@ -1,11 +1,4 @@
-//! Asks peers for *bodies*, the file data of log entries, and stores them durably in the log.
-//!
-//! A node needs [bodies of its peers](super) when it receives a Raft snapshot, which refers to bodies but does not
-//! contain them, and when one of its own bodies is damaged. A peer may reply that a body is *dead*: a committed entry
-//! has removed the last reference to it, so the node can do without it.
-//!
-//! A [`Fetcher`] asks one node after the other. For example, node 2 sends body 41, but cannot read body 42. The fetcher
-//! stores body 41, and asks node 3 only for body 42.
+//! Asks one peer after the other for bodies, and stores them durably in the log.
 
 use super::search::{all_missing, missing};
 use super::sender::RESPONSE_BYTES_MAX;
@@ -24,13 +17,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long one response may take.
 const FETCH_TIME: Duration = Duration::from_secs(30);
-/// How many requests of one [`Fetcher::fetch_missing`] may fail because no node can send one of their bodies. Up to
-/// this limit, it continues with the next request.
+/// How many requests of one [`Fetcher::fetch_missing`] may fail because no node can send one of their bodies.
 const FAILED_REQUESTS_MAX: usize = 16;
 
-/// Fetches bodies from peers into the log.
 pub struct Fetcher {
     pub log: Log,
     pub peers: Arc<Peers>,
@@ -39,7 +29,6 @@ pub struct Fetcher {
     pub reason: FetchReason,
 }
 
-/// What the bodies are fetched for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum FetchReason {
     /// The state of a peer refers to them.
@@ -52,10 +41,8 @@ impl Fetcher {
     /// Fetch every body from `from` on that this node needs for `state`, and lacks ([`all_missing`]). Returns the
     /// indexes of those that turn out to be dead.
     ///
-    /// * `retention` matters on a *witness*, a node that needs no bodies up to a certain index, its *horizon*.
-    /// * `maybe_uncommitted` has the indexes at which this log's entries may differ from the committed ones. Their
-    ///   bodies do not count as present. The range must begin above the purged entries, which are committed.
-    /// * `report_remaining` is called before each request, with the bytes of files that remain to be asked for.
+    /// `maybe_uncommitted` must begin above the purged entries. `report_remaining` is called before each request, with
+    /// the bytes of files that remain to be asked for.
     ///
     /// If no node can send one of the bodies, this fails, but fetches the other bodies first. Otherwise one damaged
     /// file would keep this node from storing its copies of the other files.
@@ -69,15 +56,13 @@ impl Fetcher {
     ) -> io::Result<BTreeSet<u64>> {
         let mut dead = BTreeSet::new();
         let used_bytes = |index| state.used_bytes(LogIndex(index));
-        // This looks at all remaining bodies. `compute` lets the node's other tasks go on meanwhile.
         let missing_bytes_from = |log: &Log, from| {
             compute(|| all_missing(log, state, from, maybe_uncommitted.clone()).map(used_bytes).sum())
         };
         let mut remaining: u64 = missing_bytes_from(&self.log, from);
         let mut failures = Vec::new();
         loop {
-            // On a slow link, a witness's horizon may rise faster than the witness fetches. It then skips the bodies
-            // that it no longer needs.
+            // On a slow link, a witness's horizon may rise faster than the witness fetches.
             let first_needed = retention.first_needed(state);
             if first_needed > from {
                 from = first_needed;
@@ -92,7 +77,6 @@ impl Fetcher {
 
             match self.fetch(wanted).await {
                 Ok(found_dead) => dead.extend(found_dead),
-                // No node can send one of these bodies. Fetch the later bodies all the same, and fail in the end.
                 Err(e) if e.kind() == io::ErrorKind::NotFound && failures.len() < FAILED_REQUESTS_MAX => {
                     failures.push(e)
                 }
@@ -110,7 +94,6 @@ impl Fetcher {
     /// in the end, and some node has responded that it cannot read that body, the error has the kind `NotFound`.
     pub async fn fetch(&mut self, mut wanted: Vec<u64>) -> io::Result<Vec<u64>> {
         let mut dead = Vec::new();
-        // The error to return if the loop ends without all bodies.
         let mut kind = io::ErrorKind::Other;
         let mut why = "there is no other node".to_string();
         for (position, (node, address)) in self.sources.clone().into_iter().enumerate() {
@@ -142,8 +125,7 @@ impl Fetcher {
         wanted: &mut Vec<u64>,
         dead: &mut Vec<u64>,
     ) -> io::Result<()> {
-        // The number of bodies of which the node has no usable copy. They stay at the front of `wanted`, for the next
-        // node. This node is asked only for the bodies after them.
+        // The bodies of which the node has no usable copy stay at the front of `wanted`, for the next node.
         let mut unreadable = 0;
         while unreadable < wanted.len() {
             let asked = &wanted[unreadable..];
@@ -161,9 +143,6 @@ impl Fetcher {
     }
 
     /// Store the bodies of one response durably, and add the dead ones to `dead`. Returns the indexes of both kinds.
-    ///
-    /// `found` has the peer's result for each of the first `asked` indexes. `contents` has the bytes of the bodies that
-    /// were sent, one after the other.
     async fn store(
         &self,
         asked: &[u64],
@@ -171,8 +150,6 @@ impl Fetcher {
         mut contents: Bytes,
         dead: &mut Vec<u64>,
     ) -> io::Result<BTreeSet<u64>> {
-        // The log sets some segments aside for a full disk. Fetched bodies may use all but one of these segments, which
-        // is the space that `with_reserve` counts.
         if self.log.free_space().with_reserve < contents.len() as u64 {
             return Err(disk_full("a peer's bodies"));
         }
@@ -200,7 +177,6 @@ impl Fetcher {
             }
             stored_or_dead.insert(index);
         }
-        // The response is malformed if bytes are left over.
         messages::taken(&contents).map_err(io_error)?;
         for imported in imports {
             imported.await?;
@@ -208,7 +184,6 @@ impl Fetcher {
         Ok(stored_or_dead)
     }
 
-    /// Whether a peer's copy of a body matches the checksums that this log has for it.
     async fn has_known_checksums(&self, index: u64, copy: Bytes) -> io::Result<bool> {
         let log = self.log.clone();
         blocking(move || log.accepts_body(index, &copy).map_err(io_error)).await

@@ -1,9 +1,4 @@
-//! Responds to a peer that asks for *bodies*: the file data that log entries carry after their commands.
-//!
-//! A peer asks when it has received a Raft snapshot, which only refers to bodies, or when one of its own bodies is
-//! damaged ([`super`]). For each body, the response has the bytes, or says that the body cannot be read, or that it is
-//! *dead*: no file refers to it any more, so the peer can do without it. Only the bodies of applied entries are sent,
-//! so a copy is always committed data.
+//! Responds to a peer that asks for bodies.
 
 use crate::base::blocking::io_error;
 use crate::base::published::Published;
@@ -21,10 +16,8 @@ pub(super) const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 const _: () = assert!(RESPONSE_BYTES_MAX + BODY_BYTES_MAX <= keelfs_base::limits::FRAME_BODY_BYTES_MAX);
 
-/// Respond to a peer's request for bodies. Reads the disk. If the bodies are large, the response covers only the first
-/// ones, and the peer asks again.
-///
-/// Also returns the indexes of the bodies that cannot be read, so that the caller can examine them for damage.
+/// Reads the disk. If the bodies are large, the response covers only the first ones. Also returns the indexes of the
+/// bodies that cannot be read, so that the caller can examine them for damage.
 pub fn serve(log: &Log, published: &Published, indexes: Vec<u64>) -> io::Result<(Message, Vec<LogIndex>)> {
     let mut found = Vec::new();
     let mut bodies = Vec::new();
@@ -52,7 +45,6 @@ pub fn serve(log: &Log, published: &Published, indexes: Vec<u64>) -> io::Result<
     Ok((response, unreadable))
 }
 
-/// What this node can tell a peer about a body.
 #[derive(Debug, PartialEq, Eq)]
 enum StoredBody {
     Live(Bytes),
@@ -62,7 +54,6 @@ enum StoredBody {
     },
 }
 
-/// Read the body of an entry for a peer.
 fn find(log: &Log, published: &Published, index: u64) -> Result<StoredBody, StorageError> {
     // An entry that is not applied here may not be committed. Its body may then differ from the committed one.
     if published.applied().0 < index {
@@ -72,10 +63,9 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<StoredBody, Stor
         Some(length) => log.read_body(index, 0, length),
         None => Err(StorageError::NoBody { index }),
     };
-    // The body may have died and been freed just now, which makes the read fail. So take the state only after the read.
-    // An earlier state could still refer to the body, and the body would be reported as unreadable instead of dead.
+    // The body may have died and been freed just now. So take the state only after the read, or the body could be
+    // reported as unreadable instead of dead.
     let state = published.state();
-    // A deliberate bug for the simulation: a witness calls a live body dead because it has freed the body.
     let is_called_dead = read.is_err() && bugs::is_enabled(Bug::FreedBodyCalledDead);
     let is_dead = !state.refers_to(LogIndex(index)) || is_called_dead;
     // A dead body is not sent even if it could be read, because the receiver may have no space for it.

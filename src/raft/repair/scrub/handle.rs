@@ -1,16 +1,4 @@
 //! What other tasks see of the scrub: they request passes, and read the status.
-//!
-//! A *pass* of the [scrub](super) verifies everything that this node stores, and describes each damaged part in a
-//! *finding*. Such a part may be a *body*: the file data that a log entry carries.
-//!
-//! A new pass begins without findings, and may take days to reach the same damage again. So the node's status lists
-//! damage from three sources:
-//!
-//! * the findings of the current or last pass;
-//! * the *known damage*: unrepaired bodies that reads and earlier passes have found ([`super::known_damage`]);
-//! * the bodies that were missing when `keelfs recover` restarted the cluster ([`super::lost_bodies`]).
-//!
-//! Damage to a body that the node no longer needs is dropped from the list.
 
 use super::findings::{is_list_full, is_needed};
 use crate::parts::Parts;
@@ -26,21 +14,18 @@ use tokio::sync::mpsc;
 /// Damage in further entries is reported until the next pass.
 pub(super) const UNREPAIRED_MAX: usize = 10_000;
 
-/// A request for a pass. The requests are numbered from 1.
+/// The requests are numbered from 1.
 pub(super) struct PassRequest {
     pub(super) number: u64,
-    /// Whether the pass repairs damage, or only reports it.
     pub(super) repair: bool,
 }
 
-/// An entry that a pass has left damaged.
 pub(super) struct UnrepairedEntry {
     pub(super) index: u64,
     /// The text of its finding.
     pub(super) what: String,
 }
 
-/// The bodies that a recovery has [lost](crate::repair::lost).
 #[derive(Clone, Default)]
 pub(super) struct LostBodies {
     pub(super) count: u64,
@@ -48,12 +33,11 @@ pub(super) struct LostBodies {
     pub(super) findings: Vec<Finding>,
 }
 
-/// What the scrub's task shares with other tasks: its findings, and the queue of requested passes.
 #[derive(Clone)]
 pub struct ScrubHandle {
     /// The counts and findings of the current or last pass.
     pub(super) status: Arc<Mutex<ScrubStatus>>,
-    /// The known damage, of at most [`FINDINGS_MAX`](super::findings::FINDINGS_MAX) bodies.
+    /// The [known damage](super::known_damage), of at most [`FINDINGS_MAX`](super::findings::FINDINGS_MAX) bodies.
     pub(super) known: Arc<Mutex<BTreeMap<LogIndex, Finding>>>,
     /// The bodies that were known to be damaged before this start, and that the node has not verified again yet.
     pub(super) unverified: Arc<tokio::sync::Mutex<BTreeSet<LogIndex>>>,
@@ -61,9 +45,7 @@ pub struct ScrubHandle {
     /// in `status.damaged`.
     pub(super) unrepaired: Arc<Mutex<Vec<UnrepairedEntry>>>,
     pub(super) lost: Arc<Mutex<LostBodies>>,
-    /// Where the daily pass continues after a restart, and when a pass last ended.
     pub(super) progress: Arc<Mutex<ScrubProgress>>,
-    /// The number of the last requested pass.
     pub(super) last_request: Arc<Mutex<u64>>,
     pub(super) requests: mpsc::Sender<PassRequest>,
 }
@@ -84,17 +66,15 @@ impl ScrubHandle {
             }
         }
 
-        // `damaged` counts the repaired (`mended`) and the unrepaired parts, but only those that the pass has reached.
-        // Raise it to cover the other sources. One body can be lost, known to be damaged, and among the findings, so
-        // take the largest of these three counts, and not their sum.
+        // `damaged` counts only the parts that the pass has reached. One body can be lost, known to be damaged, and
+        // among the findings, so take the largest of these three counts, and not their sum.
         let unrepaired_findings = status.findings.iter().filter(|finding| !finding.mended).count();
         let unrepaired_at_least = lost.count.max(unrepaired_findings as u64).max(known.len() as u64);
         status.damaged = status.damaged.max(status.mended + unrepaired_at_least);
         status
     }
 
-    /// Remove the findings about entries that are no longer needed. So a warning ends when the damaged files are
-    /// deleted, and not only with the next pass.
+    /// A warning must end when the damaged files are deleted, and not only with the next pass.
     fn forget_unneeded(&self, parts: &Parts) {
         let mut status = self.status.lock();
         for unneeded in self.unrepaired.lock().extract_if(.., |entry| !is_needed(parts, entry.index)) {

@@ -1,12 +1,7 @@
-//! Remembers which data of files is damaged and not repaired, so that the node keeps warning about it.
+//! Remembers which bodies are damaged and not repaired, so that the node keeps warning about them.
 //!
-//! The [scrub](super) verifies all stored data in the background, and shows each damaged part as a *finding* in the
-//! node's status. A restart or a new pass of the scrub clears the findings, and the pass may take days to reach the
-//! same data again. So the damaged *bodies*, the file data of log entries, are also kept in a list: the *known damage*.
-//! Their log indexes are saved on disk.
-//!
-//! For example, a read finds body 42 damaged, and no peer has a copy. After a restart, the node verifies body 42 again,
-//! and the warning continues.
+//! A restart or a new pass clears the findings, and the pass may take days to reach the same data again. So the damaged
+//! bodies are also kept in a list, the *known damage*, which is saved on disk.
 
 use super::findings::{FINDINGS_MAX, finding_of};
 use super::handle::ScrubHandle;
@@ -26,15 +21,13 @@ impl ScrubHandle {
             return;
         }
         let Some(finding) = finding_of(parts, index).await else { return };
-        // The files may have been deleted during the check, and the body freed. That is no damage. So report only a
-        // body that is still needed, and still stored.
+        // The files may have been deleted during the check, and the body freed. That is no damage.
         if parts.needs_body(index) && parts.log.has_body(index.0) {
             tracing::warn!("a read has found: {}; files {:?}", finding.what, finding.files);
             self.add_known(parts, index, finding).await;
         }
     }
 
-    /// Add a body to the list, and save the list. If the list has [`FINDINGS_MAX`] bodies already, nothing is added.
     pub(super) async fn add_known(&self, parts: &Parts, index: LogIndex, finding: Finding) {
         if self.known.lock().len() < FINDINGS_MAX {
             self.known.lock().insert(index, finding);
@@ -42,8 +35,8 @@ impl ScrubHandle {
         }
     }
 
-    /// Save the list. A pass can end before [`Self::verify_saved`] has verified all bodies from before this start, so
-    /// the unverified bodies are saved too.
+    /// A pass can end before [`Self::verify_saved`] has verified all bodies from before this start, so the unverified
+    /// bodies are saved too.
     async fn save_known(&self, parts: &Parts) {
         // The lock is held during the write, so that saves reach the disk in order, unless one of them is cancelled.
         let unverified = self.unverified.lock().await;
@@ -58,7 +51,6 @@ impl ScrubHandle {
         for index in saved {
             // Only a state that has applied the entry tells whether a file needs its body.
             let _ = parts.published.watch().wait_for(|applied| *applied >= index).await;
-            // `finding_of` verifies the body, and returns `None` if it is intact.
             if let Some(finding) = finding_of(parts, index).await {
                 self.known.lock().insert(index, finding);
             }

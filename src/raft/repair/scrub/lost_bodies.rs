@@ -1,9 +1,4 @@
 //! Tells the user which files lack data after `keelfs recover` has restarted the cluster ([`lost`]).
-//!
-//! A recovery continues from one remaining node. If that node was still catching up, files may refer to *bodies*, the
-//! file data of log entries, that it has never received. `keelfs recover` records on disk how many bodies are *lost* in
-//! this way, and the range of log indexes `within` which they lie. After each start, the node searches that range. The
-//! status then lists each lost body with the files that have data in it, until the user has deleted these files.
 
 use super::findings::{FINDINGS_MAX, files_of};
 use super::handle::{LostBodies, ScrubHandle};
@@ -42,10 +37,8 @@ impl ScrubHandle {
             *self.lost.lock() = LostBodies { count: bodies.len() as u64, findings };
             // Finding the files of a body looks at all extents, so the pause grows with the time that this took.
             tokio::time::sleep(LOST_INTERVAL.max(10 * begun.elapsed())).await;
-            // Like `blocking`, `compute` keeps slow work from delaying other tasks, but its closure may borrow.
             compute(|| bodies.retain(|index| parts.needs_body(*index)));
         }
-        // No file needs a lost body any more, so end the report, and clear the record on disk.
         *self.lost.lock() = LostBodies::default();
         compute(|| lost::save(&parts.log, &[]))
     }

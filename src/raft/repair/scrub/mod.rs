@@ -1,15 +1,11 @@
-//! The scrub reads and verifies everything that is stored, before it is needed.
+//! The *scrub* reads and verifies everything that is stored, before it is needed.
 //!
 //! A disk can damage data that nobody reads for years, until the other copies are damaged too. So a *pass* of the scrub
 //! reads the log, the bodies to which files refer, and the newest Raft snapshot, in this order, from the disk and not
-//! from the page cache. Each damaged or missing part is a *finding*, and is repaired at once: entries and bodies are
-//! fetched from peers and appended again, and a snapshot is built from the state in memory.
+//! from the page cache. Each damaged or missing part is a *finding*, and is repaired at once.
 //!
-//! The daily pass reads slowly, so that the disk has little additional work, and continues after a restart. A pass that
-//! a user has requested covers everything at full speed, and may be asked not to repair.
-//!
-//! This file starts the passes. [`pass`] reads and verifies, [`repairs`] repairs, and [`findings`] describes the
-//! damage. Other tasks request passes and get the status through the [`handle`].
+//! The daily pass reads slowly, and continues after a restart. A pass that a user has requested covers everything at
+//! full speed, and may be asked not to repair.
 //!
 //! Deliberately absent: a check of the headers and trailers of segment files. The next start reads them, and needs only
 //! one of the two for each segment. If both are damaged, the node refuses to start, but no data is lost, because every
@@ -36,20 +32,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, mpsc};
 
-/// The time from the start of the process to the first daily pass. A pass that the restart has interrupted does not
-/// wait, but continues at once.
+/// The time from the start of the process to the first daily pass.
 const FIRST_AFTER: Duration = Duration::from_secs(300);
 /// The time from the beginning of one pass to the next one.
 const PASS_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// The most requests of users for a pass that wait.
 const REQUESTS_MAX: usize = 4;
 
-/// Start the scrub's task, which runs until the replica stops. `rate` is the bytes per second of the daily pass. With a
-/// rate of 0, there is no daily pass.
+/// Start the scrub's task. `rate` is the bytes per second of the daily pass. With a rate of 0, there is no daily pass.
 ///
-/// `saved_damage` lists the bodies that were known to be damaged before this start. The handle must have that list from
-/// its beginning, because a pass or a failed read overwrites the list on disk. If the list is unreadable, a pass at
-/// full speed finds the damage again.
+/// `saved_damage` is the known damage from before this start. The handle must have that list from its beginning,
+/// because a pass or a failed read overwrites the list on disk.
 pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64, saved_damage: io::Result<Vec<LogIndex>>) -> ScrubHandle {
     let (requests, queue) = mpsc::channel(REQUESTS_MAX);
     let handle = ScrubHandle {
@@ -70,9 +63,6 @@ pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64, saved_damage: io::Result<
     let stop = parts.stop.clone();
     let shared = handle.clone();
     tokio::spawn(stop.run_until_cancelled_owned(async move {
-        // Besides the passes, this task puts two kinds of earlier damage into the status. `report_lost` reports the
-        // bodies that `keelfs recover` has found missing. `verify_saved` verifies the bodies that were known to be
-        // damaged before this start.
         let lost = shared.report_lost(&parts).unwrap_or_else(|e| tracing::warn!("cannot keep track of lost data: {e}"));
         futures_util::join!(lost, shared.verify_saved(&parts), run(&raft, &parts, &shared, rate, queue))
     }));
@@ -90,7 +80,6 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut qu
         let pass_when_due = async {
             tokio::time::sleep_until(next_daily_pass.into()).await;
             next_daily_pass = Instant::now() + PASS_EVERY;
-            // If a restart has interrupted a daily pass, this pass continues at the saved position.
             let saved_progress = *progress.lock();
             let kind = PassKind::Daily { bytes_per_second: rate };
             Pass { raft, parts, shared, kind }.run(saved_progress).await;
@@ -103,7 +92,6 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut qu
                 let Some(PassRequest { number, repair }) = request else { return };
                 let kind = PassKind::Requested { repair };
                 Pass { raft, parts, shared, kind }.run(ScrubProgress::default()).await;
-                // The user waits until the status shows the number of their request as done.
                 status.lock().demand_done = number;
             }
         }

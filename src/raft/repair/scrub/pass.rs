@@ -1,14 +1,4 @@
 //! One pass of the scrub: it verifies the stored entries, looks for missing bodies, and verifies the Raft snapshot.
-//!
-//! A disk can damage data that nobody reads. So the [scrub](super) reads everything that is stored, in *passes*: a slow
-//! daily one, and those that users request. A pass reports each damaged or missing part as a *finding*.
-//!
-//! For example, the pass finds a wrong checksum in entry 42. It has the entry repaired ([`super::repairs`]), adds a
-//! finding to the status, and continues with entry 43.
-//!
-//! A *body* is the file data of an entry, and stays stored after the entry is purged from the Raft log. An entry is
-//! *needed* until it is purged, and after that as long as this node needs its body for a file. That can end while the
-//! pass runs, so damage that was not repaired is reported only if the entry is still needed.
 
 use super::findings::{add_finding, files_of, is_list_full, is_needed, verify_snapshot};
 use super::handle::{ScrubHandle, UNREPAIRED_MAX, UnrepairedEntry};
@@ -24,26 +14,21 @@ use keelfs_protocol::{Finding, ScrubStatus};
 use std::io;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// How often the daily pass saves its progress.
 const SAVE_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Entries are verified in batches of about this size, because a change of threads costs more than a small entry does.
 const BATCH_ENTRIES: usize = 256;
 const BATCH_BYTES: u64 = 1 << 20;
 
-/// One pass over everything that is stored.
 pub(super) struct Pass<'s> {
     pub(super) raft: &'s Raft,
     pub(super) parts: &'s Parts,
-    /// The status of the scrub, which other tasks read.
     pub(super) shared: &'s ScrubHandle,
     pub(super) kind: PassKind,
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum PassKind {
-    /// Reads slowly, saves its progress, and repairs damage.
     Daily { bytes_per_second: u64 },
-    /// Reads at full speed. Without `repair`, it only reports damage.
     Requested { repair: bool },
 }
 
@@ -56,7 +41,6 @@ impl PassKind {
     }
 }
 
-/// What has become of a damaged entry or body.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DamageOutcome {
     Repaired,
@@ -77,7 +61,7 @@ struct Batch {
 }
 
 impl Batch {
-    /// Verify these entries. This blocks.
+    /// This blocks.
     fn verify(log: &Log, indexes: &[u64], bytes_max: u64, ahead: &mut ReadAhead) -> Batch {
         let mut batch = Batch::default();
         for &index in indexes {
@@ -98,13 +82,11 @@ impl Batch {
 }
 
 impl Pass<'_> {
-    /// Run the pass to its end, beginning at `from`.
     pub(super) async fn run(&self, from: ScrubProgress) {
         self.reset_status(from);
         let records_checked = self.check_records(from.next.unwrap_or(0)).await;
         let bodies_checked = self.check_missing_bodies().await;
         self.check_snapshot().await;
-        // The *known damage* is a list of unrepaired bodies that outlasts passes. Drop those that are intact by now.
         self.shared.forget_repaired(self.parts).await;
 
         let ended_seconds = match records_checked.and(bodies_checked) {
@@ -124,14 +106,13 @@ impl Pass<'_> {
         }
     }
 
-    /// Record that a check has panicked. That is a finding, because what was not read must not count as intact.
+    /// A check has panicked. That is a finding, because what was not read must not count as intact.
     fn report_failure(&self, error: &io::Error) {
         let what = format!("the scrub has not verified everything, because of a bug in keelfs: {error}");
         tracing::error!("{what}");
         add_finding(&mut self.shared.status.lock(), Finding { what, files: Vec::new(), mended: false });
     }
 
-    /// Reset the status, except for the two counters that span passes.
     fn reset_status(&self, from: ScrubProgress) {
         let mut status = self.shared.status.lock();
         self.shared.unrepaired.lock().clear();
@@ -150,18 +131,15 @@ impl Pass<'_> {
         progress.save(&self.parts.log).await;
     }
 
-    /// The progress of this pass when it is about to verify the entry `index`.
     fn progress_at(&self, index: u64) -> ScrubProgress {
         let status = self.shared.status.lock();
-        // `damaged` counts all findings, and `mended` the repaired ones among them.
         ScrubProgress { next: Some(index), unrepaired: status.damaged - status.mended, ..*self.shared.progress.lock() }
     }
 
     /// Verify the stored entries and bodies from the index `first` on. Damage is a finding, and no error.
     async fn check_records(&self, first: u64) -> io::Result<()> {
         let log = &self.parts.log;
-        // The end is fixed now, because the log may grow faster than a pass reads. If the log has no last entry, no
-        // limit is set, and whatever is stored is verified.
+        // The end is fixed now, because the log may grow faster than a pass reads.
         let last = log.state().last.map_or(u64::MAX, |id| id.index);
         let mut next = log.next_stored(first);
         let mut ahead = ReadAhead::default();
@@ -183,7 +161,6 @@ impl Pass<'_> {
             let end = indexes.last().copied().unwrap_or(index);
             indexes.retain(|index| is_needed(self.parts, *index));
 
-            // The buffer `ahead` moves to the blocking thread, and comes back with the result.
             let reading = log.clone();
             let batch;
             (batch, ahead) =
@@ -206,13 +183,12 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Find the bodies that this node needs, and that the log lacks entirely. They are handled in batches.
+    /// Find the bodies that this node needs, and that the log lacks entirely.
     async fn check_missing_bodies(&self) -> io::Result<()> {
         let mut from = LogIndex(0);
         loop {
             let state = self.parts.published.state();
             from = from.max(self.parts.retention.first_needed(&state));
-            // The next batch of missing bodies. With `ALL_COMMITTED`, every stored body counts as present.
             let missing = missing(&self.parts.log, &state, from, ALL_COMMITTED).await?;
             let Some(last) = missing.last() else { return Ok(()) };
             from = LogIndex(last + 1);
@@ -238,15 +214,14 @@ impl Pass<'_> {
         }
     }
 
-    /// Repair a damaged entry or body if this pass repairs, and record the finding.
     async fn handle_damage(&self, index: u64, damage: StorageError) -> DamageOutcome {
         let repaired = self.kind.repairs() && self.repair(index, &damage).await;
         if !repaired {
             if !is_needed(self.parts, index) {
                 return DamageOutcome::Unneeded;
             }
-            // A body is *dead* if no file refers to it in the leader's newer state. A node that is too full to catch up
-            // frees dead bodies, although its own state still needs them. Such a missing body is no damage.
+            // A node that is too full to catch up frees bodies that are dead on the leader, although its own state
+            // still needs them. That is no damage.
             let is_missing = matches!(damage, StorageError::NoBody { .. });
             if is_missing && dead_bodies::is_dead(self.parts, index).await {
                 return DamageOutcome::Unneeded;
@@ -262,8 +237,6 @@ impl Pass<'_> {
         if repaired {
             self.shared.known.lock().remove(&LogIndex(index));
         } else if self.parts.needs_body(LogIndex(index)) {
-            // The known damage lists only bodies that files need. Other damage in an unpurged entry is only a finding
-            // of this pass.
             self.shared.add_known(self.parts, LogIndex(index), finding.clone()).await;
         }
 
@@ -275,7 +248,6 @@ impl Pass<'_> {
         if repaired { DamageOutcome::Repaired } else { DamageOutcome::Unrepaired }
     }
 
-    /// Verify the newest Raft snapshot, and replace it if it is damaged.
     async fn check_snapshot(&self) {
         match verify_snapshot(&self.parts.log).await {
             Ok(bytes) => {

@@ -1,13 +1,7 @@
 //! How a leader changes the membership. The rules are in [`crate::members::changes`].
 //!
-//! Each change has the same steps. For example, to remove node 3, the leader waits for fresh responses of the members,
-//! and builds a [`MembershipView`]: the membership, with which members respond and how far they lag. From the view, it
-//! checks that the remaining voters would work. openraft then makes the change, but only if the membership is still the
-//! one that was checked.
-//!
-//! [`view`] builds the view, and [`entries`] has openraft make the change. This file has the changes that users
-//! request, with the details of [`adding`] a node and of its [`addresses`] in files of their own. [`steps`] has the
-//! changes that the leader makes by itself.
+//! The leader waits for fresh responses of the members, builds a [`MembershipView`], and checks the change against it.
+//! openraft then makes the change, but only if the membership is still the one that was checked.
 //!
 //! Decision: a leader that is to be removed first tries to transfer leadership. Cost: one more change of leaders. Only
 //! if the transfer fails does openraft remove its own leader, which has been less reliable (its issues 2091 and 2098).
@@ -30,17 +24,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 impl Replica {
     /// Leader only: make a change. On return it is committed.
-    ///
-    /// The future is boxed and the function is not inlined, so that other crates do not compile this code again.
     #[inline(never)]
     pub fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<MemberChanged, MemberError>> {
         Box::pin(async move {
             let view = self.fresh_view().await?;
             match change {
                 // Three variants add a node, because a variant that earlier releases decode cannot get further fields.
-                // `Add` has the node's IP address. `AddNamed` has a `place`, an address that may have a host name.
-                // `AddAs` also chooses the `kind`, data node or witness; `None` means the default. The node joins as a
-                // learner, and `becomes` is the role that it gets when it has caught up.
                 MemberChange::Add { address, name, becomes } => {
                     self.add(&view, address.into(), name, becomes, None).await
                 }
@@ -51,7 +40,6 @@ impl Replica {
                 MemberChange::Promote { node } if view.voters.all().contains(&node) => Ok(MemberChanged::Nothing(node)),
                 MemberChange::Promote { node } => {
                     view.may_promote(node)?;
-                    // `instead: None`: no member leaves in the same step.
                     self.make_step(&view, MembershipStep::Promote { node, instead: None }).await?;
                     Ok(MemberChanged::Promoted(node))
                 }
@@ -59,7 +47,6 @@ impl Replica {
                 MemberChange::RemoveWith { node, others } => self.remove(&view, node, others).await,
                 MemberChange::Lead { node } => self.let_lead(&view, node).await,
                 MemberChange::Move { node, place: address } => {
-                    // `None` means that the member has this address already.
                     let Some(member) = view.may_move(node, &address)? else {
                         return Ok(MemberChanged::Nothing(node));
                     };
@@ -84,10 +71,8 @@ impl Replica {
         }
     }
 
-    /// Remove `node` together with `others`.
-    ///
-    /// If this leader is among them, it first tries to transfer leadership. If that succeeds, nothing is removed, and
-    /// the caller must repeat the request at the new leader. If the transfer fails, this leader removes itself.
+    /// If this leader is to be removed and transfers leadership, nothing is removed. The caller must then repeat the
+    /// request at the new leader.
     async fn remove(
         &self,
         view: &MembershipView,

@@ -1,21 +1,12 @@
 //! How a leader turns a request into an entry.
 //!
-//! For example, a client's write arrives with its data as the body. The leader then:
+//! 1. The leader encodes the request, and waits until the bytes in flight leave room for it.
+//! 2. It checks that the disks have [`space`], and that the request is not [late](crate::base::barrier).
+//! 3. It stamps the request, and passes it to openraft.
+//! 4. It waits until the entry is applied, and returns the state machine's outcome.
 //!
-//! 1. encodes the request, and waits until the bytes in flight leave room for it;
-//! 2. checks that the disks have [`space`], and that the request is not [`late`];
-//! 3. stamps the request with the cluster time and the wall-clock time, and passes it to openraft;
-//! 4. waits until the entry is applied, and returns the state machine's outcome.
-//!
-//! The result has two levels. An [`Outcome`] is final, even if it is a refusal. A [`TryError`] says that this *attempt*
+//! The result has two levels. An [`Outcome`] is final, even if it is a refusal. A [`TryError`] says that this attempt
 //! has failed, and the client may try again. Such [`retries`] usually need no second entry.
-//!
-//! A delayed attempt must not take effect long after it was sent. So each attempt carries the newest cluster time that
-//! its client knows. The attempt is *late* if that time is too old, or precedes the last *barrier*. A barrier is a
-//! moment at which a client lost a lock while its changes may still have been in flight ([`crate::base::barrier`]).
-//!
-//! The public methods return boxed futures, and the large ones are `#[inline(never)]`. Otherwise each crate that awaits
-//! them would compile them again.
 
 mod late;
 mod retries;
@@ -52,7 +43,6 @@ const STAMP_BYTES_MAX: usize = 32;
 const _: () = assert!(PROPOSED_BYTES_MAX > 2 * (BODY_BYTES_MAX + COMMAND_BYTES_MAX));
 const _: () = assert!(PROPOSED_BYTES_MAX <= u32::MAX as usize);
 
-/// What has become of a request that was to be proposed.
 enum Proposed {
     /// openraft has queued the proposal. The task returns its outcome.
     Queued(JoinHandle<Result<Outcome, TryError>>),
@@ -119,7 +109,7 @@ impl Replica {
         })
     }
 
-    /// Check and stamp a request. Returns when openraft has queued the proposal, without waiting for its outcome.
+    /// Returns when openraft has queued the proposal, without waiting for its outcome.
     async fn begin_proposal(
         &self,
         request: Request,
@@ -128,12 +118,8 @@ impl Replica {
     ) -> Result<Proposed, TryError> {
         let leader = self.leading()?;
         if let Some(client_time) = client_time {
-            // The check for lateness below uses the cluster time of the state, which advances only with entries. In an
-            // idle cluster, an old request would therefore look recent. So if the request is too old by this leader's
-            // clock, first advance the state's time with an entry, a *tick*.
             self.tick_if_late(leader, client_time).await?;
         }
-        // A client repeats a late attempt without the body, which this leader has kept.
         if client_time.is_some() && omits_body(&request, &body) {
             let Some(kept) = self.late_bodies.remove(&request) else { return Ok(Proposed::Refused(BODY_DROPPED)) };
             body = kept;
@@ -143,7 +129,6 @@ impl Replica {
         }
         #[cfg(feature = "bugs")]
         let request = decide_early(&self.state(), request);
-        // If the command takes a snapshot of the tree, add the leader's decision whether there is room for it.
         let request = self.with_verdict(request);
 
         let encoded = match payload::encode_request(&request) {
@@ -166,7 +151,6 @@ impl Replica {
             // This node still leads, but the error makes the client look for a leader, and try again.
             Space::LeaderFull => return Err(TryError::NotLeader { leader: None }),
         }
-        // The first proposal of a term sets the clock from which the stamps come.
         self.start_clock_once(leader).await?;
         if let Some(client_time) = client_time {
             let is_in_time = self.barrier.admits(leader.term, self.state().cluster_time(), client_time);
@@ -182,8 +166,8 @@ impl Replica {
         self.queue(leader, proposal, permit).await
     }
 
-    /// The *format* of the state decides which features the cluster may use. No session opens below the floor, and a
-    /// new cluster gets the newest format first, so that even its first client can use all features.
+    /// No session opens below the floor, and a new cluster gets the newest format first, so that even its first client
+    /// can use all features.
     pub(super) async fn prepare_format(&self) -> Result<(), TryError> {
         if self.state().format() < FORMAT_FLOOR || self.state().is_unused() {
             // A background task tries again.
@@ -225,18 +209,15 @@ impl Replica {
         })))
     }
 
-    /// Add the times to a request. `encoded` is the encoded request.
     fn stamp(&self, leader: LeaderId, request: Request, encoded: &[u8], body: Bytes) -> Result<Proposal, CodecError> {
         let wall = clock::wall();
         let applied = self.state().cluster_time();
-        // A deliberate bug for the simulation: with the wall clock as cluster time, a wrong clock expires files early.
         let cluster = if bugs::is_enabled(Bug::WallClockExpiry) {
             clock::from_wall(wall)
         } else {
             self.clock.stamp(leader.term, applied, Instant::now())
         };
         let command = payload::stamp(cluster, wall, encoded)?;
-        // Some commands, such as the end of a session, set a barrier at their stamp.
         self.barrier.raise_for(leader.term, &request.command, cluster);
         Ok(Proposal { command, stamped: Arc::new(Stamped { cluster, wall, request }), body: Body::Bytes(body) })
     }
@@ -247,13 +228,12 @@ impl Replica {
     }
 }
 
-/// Whether the command declares a body, and has come without it. That is how a client repeats a late attempt.
+/// That is how a client repeats a late attempt.
 fn omits_body(request: &Request, body: &Bytes) -> bool {
     body.is_empty() && request.command.body_length() > 0
 }
 
-/// A deliberate bug for the simulation ([`Bug::CasNotAtomic`]): the leader compares the version of a compare-and-swap
-/// now, and removes the condition from the command. So two swaps of the same version can both succeed.
+/// The deliberate bug [`Bug::CasNotAtomic`]: the leader decides a compare-and-swap before it proposes the command.
 #[cfg(feature = "bugs")]
 fn decide_early(state: &keelfs_fs::State, mut request: Request) -> Request {
     use keelfs_fs::{Answer, Expected, Query};

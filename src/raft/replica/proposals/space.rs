@@ -1,7 +1,4 @@
 //! Whether the disks have space for a proposal. The rules are in [`crate::members::disks`].
-//!
-//! The leader checks before it proposes a command, so that no change is half done. If only the leader's own disk is
-//! full, the command is not refused: the client tries again while the leadership is transferred.
 
 use crate::members::disks::{Decision, SILENT_AFTER, TransferAttempt};
 use crate::replica::Replica;
@@ -11,7 +8,6 @@ use keelfs_net::NodeId;
 
 const LARGEST_WRITE_BYTES: u64 = (BODY_BYTES_MAX + COMMAND_BYTES_MAX) as u64;
 
-/// Whether there is space for a command.
 pub(super) enum Space {
     Enough,
     /// The command is refused for good.
@@ -21,25 +17,21 @@ pub(super) enum Space {
 }
 
 impl Replica {
-    /// Check that the disks have space for a command. A full leader also asks for a transfer of leadership, if another
-    /// node could do better.
+    /// A full leader also asks for a transfer of leadership, if another node could do better.
     pub(super) fn check_space(&self, command: &Command) -> Space {
         let disks = &self.parts.disks;
-        // A command *grows* the tree if it can add data, inodes or attributes.
         if command.grows() {
             match disks.decide(&self.parts.voters(), self.in_flight()) {
                 Decision::Propose => {}
                 Decision::Refuse => return Space::ClusterFull,
-                // A majority has space, but this leader has none.
                 Decision::Transfer => match disks.request_transfer() {
                     TransferAttempt::Running => return Space::LeaderFull,
                     TransferAttempt::Failed => return Space::ClusterFull,
                 },
             }
         }
-        // Commands that add nothing, such as an unlock, may use the *reserve*, the space that the log has set aside for
-        // a full disk. But the last bytes of the reserve are kept for votes. When only those are left, the client must
-        // try again until this disk has space, or another node leads.
+        // Commands that add nothing, such as an unlock, may use the reserve. When it is used up, the client must try
+        // again until this disk has space, or another node leads.
         if disks.is_exhausted(self.in_flight()) {
             let is_other_with_space = |node: &NodeId| *node != self.parts.own && disks.has_space(*node);
             if self.parts.voters().all().iter().any(is_other_with_space) {
@@ -54,7 +46,6 @@ impl Replica {
     /// majority does not know their disks, and returns `false`.
     pub fn are_disks_full(&self) -> bool {
         self.parts.disks.decide(&self.parts.voters(), LARGEST_WRITE_BYTES) == Decision::Refuse
-            // On the leader itself, `hears_leader` means that a majority has responded within this time.
             && self.hears_leader(SILENT_AFTER)
     }
 }

@@ -6,11 +6,8 @@
 //!
 //! * From time to time, the leader *scans* the files for fragmented *windows*, parts of about one mebibyte. It then
 //!   rewrites these windows.
-//! * While a disk is *short of space*, the leader also *evacuates* bodies: it copies the little that files still use of
-//!   a body, so that the whole body can be freed.
-//!
-//! This file has the loop, which alternates between a [`scan`] and the [`rewrites`] that the scan has found. Only one
-//! rewrite is in flight, and [`pace`] decides the pause after it.
+//! * While a disk is short of space, the leader also *evacuates* bodies: it copies the little that files still use of a
+//!   body, so that the whole body can be freed.
 
 mod pace;
 mod rewrites;
@@ -45,8 +42,6 @@ pub enum Rewriting {
 
 impl Replica {
     /// Defragment files whenever this node leads. Runs until it is dropped.
-    ///
-    /// The future is boxed, and the function is never inlined, so that calling crates do not compile the future again.
     #[inline(never)]
     pub fn defragment_files(&self, mode: Rewriting) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -56,35 +51,29 @@ impl Replica {
             loop {
                 until_next(if is_eager { EAGER_INTERVAL } else { INTERVAL }).await;
                 if !self.may_rewrite(mode) {
-                    // Forget what the scans have found. If this node leads again, it begins anew.
                     rewriter = None;
                     continue;
                 }
                 let rewriter = rewriter.get_or_insert_with(|| Rewriter::new(self, is_eager));
                 let result = rewriter.round().await;
-                // An error does not count as a failure if this node has lost its leadership meanwhile.
                 if let Err(error) = result
                     && self.leading().is_ok()
                 {
                     self.failed_rewrites.fetch_add(1, Relaxed);
-                    // Warnings with the same key, here "failed", are only counted if one was logged recently.
                     warnings.warn("failed", format!("cannot defragment a file, trying again later: {error}"));
                 }
             }
         })
     }
 
-    /// Whether rewriting is on, this node leads, and the cluster's format has the command `Rewrite`.
     fn may_rewrite(&self, mode: Rewriting) -> bool {
         mode != Rewriting::Off && self.leading().is_ok() && self.state().format() >= FORMAT_FLOOR
     }
 
-    /// How many bytes this node has rewritten since it started.
     pub fn rewritten_bytes(&self) -> u64 {
         self.rewritten_bytes.load(Relaxed)
     }
 
-    /// How many rewrites of this node have failed since it started.
     pub fn failed_rewrites(&self) -> u64 {
         self.failed_rewrites.load(Relaxed)
     }
@@ -94,20 +83,16 @@ impl Rewriter<'_> {
     /// Scan and rewrite in turns, until no rewrite is due.
     async fn round(&mut self) -> io::Result<()> {
         loop {
-            // Remember the applied index and the time, so that later scans can tell which files are no longer written.
             self.record_applied();
             // A witness lacks the data that a rewrite copies.
             if self.replica.is_witness() || self.would_fill_witness() {
                 return Ok(());
             }
-            // The scan returns only the rewrites of an evacuation. It stores the windows for `rewrite_windows`.
             let evacuation = self.scan_if_due();
             for rewrite in evacuation {
                 self.rewrite(rewrite, Pace::EVACUATION).await?;
             }
 
-            // Rewrite windows until the next scan is due, but allow at least `INTERVAL` for that. If the windows are
-            // done earlier, no work is left.
             let end = self.next_scan.max(Instant::now() + INTERVAL);
             self.rewrite_windows(end).await?;
             let has_finished_early = Instant::now() < end;
@@ -119,10 +104,9 @@ impl Rewriter<'_> {
 
     /// Whether rewrites must wait, because a witness could not free the bodies that they create.
     ///
-    /// A witness may free a live body only when the data nodes that have the body are a majority of the voters by
-    /// themselves. For example, the voters are two data nodes and a witness, and one data node is full or catching up.
-    /// The witness must then keep every new body, so rewrites would fill its disk with copies of old data. In that
-    /// case, rewrites run only if this node's own disk is nearly full, and needs the space that they free.
+    /// For example, the voters are two data nodes and a witness, and one data node is full or catching up. The witness
+    /// must then keep every new body, so rewrites would fill its disk with copies of old data. In that case, rewrites
+    /// run only if this node's own disk is nearly full, and needs the space that they free.
     fn would_fill_witness(&self) -> bool {
         let parts = &self.replica.parts;
         let witnesses = self.replica.witnesses();

@@ -1,6 +1,5 @@
 //! The pause after a rewrite.
 //!
-//! To [defragment](super) a file, the leader *rewrites* a range of it: it proposes the same data again, as one body.
 //! Rewrites compete with the writes of clients, which must keep most of the bandwidth. So only one rewrite is in
 //! flight, and a pause usually follows it.
 //!
@@ -16,39 +15,30 @@
 
 use super::task::Rewriter;
 
-/// The factor of the long pause, which leaves the bandwidth to clients that write.
 const YIELDING_PAUSE_FACTOR: u32 = 4;
 /// The *gain* of a rewrite is the bytes that it frees, plus a fixed amount for each extent that it saves. A rewrite is
 /// *urgent* if it gains so many bytes for each hundred that it writes.
 pub(super) const URGENT_GAIN_PERCENT: i64 = 150;
-/// The most credit that is saved up.
 const CREDIT_BYTES_MAX: u64 = 256 << 20;
 
-/// What decides the pause after a rewrite.
 #[derive(Clone, Copy)]
 pub(super) struct Pace {
-    /// The rewrite gains much ([`URGENT_GAIN_PERCENT`]), or belongs to an *evacuation*, which empties bodies because a
-    /// disk is short of space.
+    /// The rewrite gains much ([`URGENT_GAIN_PERCENT`]), or belongs to an evacuation.
     pub(super) is_urgent: bool,
-    /// The file is being written.
     pub(super) is_busy: bool,
 }
 
 impl Pace {
-    /// Each rewrite of an evacuation gets a pause that is as long as the rewrite took.
     pub(super) const EVACUATION: Pace = Pace { is_urgent: true, is_busy: false };
 }
 
 impl Rewriter<'_> {
-    /// Update the credit after a rewrite of so many bytes. Returns the length of the pause after the rewrite, as a
-    /// multiple of the time that the rewrite took.
+    /// Update the credit after a rewrite of so many bytes, and return the factor of the table above.
     pub(super) fn pause_factor(&mut self, bytes: u64, Pace { is_urgent, is_busy }: Pace) -> u32 {
         let log = &self.replica.parts.log;
         let applied = self.replica.state().applied();
         let previous = std::mem::replace(&mut self.last_rewrite, applied);
-        // `previous` is the entry that was applied after the previous rewrite. `bytes_since` counts from an entry to
-        // the end of the log, so the difference is the bytes of the entries after `previous`, up to `applied`. One of
-        // those entries is this rewrite, and the others count as written by clients.
+        // One of the entries from `previous` to `applied` is this rewrite, and the others count as written by clients.
         let since_previous = log.bytes_since(previous.0);
         let since_applied = log.bytes_since(applied.0);
         let bytes_of_clients = since_previous.saturating_sub(since_applied + bytes);

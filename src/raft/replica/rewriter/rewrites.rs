@@ -1,13 +1,7 @@
 //! [Defragments](super) files, one range at a time.
 //!
-//! File data is stored in the *bodies* of log entries, so a file that was written in small pieces consists of many
-//! extents. A periodic scan finds the *windows*, ranges of about one mebibyte, that are worth defragmenting, and puts
-//! them into `tracker`. In a *rewrite*, the leader reads a window's pieces from its log, and proposes them as one new
-//! body, which replaces them. Then it pauses.
-//!
-//! A rewrite takes space before it frees any. So as the disks fill, first only *urgent* rewrites run, and then no
-//! windows are rewritten at all. A rewrite is urgent if its *gain* is at least [`URGENT_GAIN_PERCENT`] percent of the
-//! bytes that it writes. The gain is the bytes that it frees, plus a fixed amount for each extent that it saves.
+//! A rewrite takes space before it frees any. So as the disks fill, first only urgent rewrites run, and then no windows
+//! are rewritten at all.
 
 use super::pace::{Pace, URGENT_GAIN_PERCENT};
 use super::task::{IDLE_TIME, Rewriter};
@@ -24,8 +18,7 @@ use tokio::time::sleep;
 /// With less than this free, only urgent rewrites run. A rewrite takes its space at once, but the log frees the small
 /// bodies that it replaces only some segments later.
 const NON_URGENT_BYTES_MIN: u64 = 512 << 20;
-/// With less than this free, no windows are rewritten. The leader then only *evacuates* bodies: it rewrites the little
-/// that files still use of a body, so that the whole body can be freed.
+/// With less than this free, the leader only evacuates bodies.
 const WINDOWS_BYTES_MIN: u64 = 128 << 20;
 
 impl Rewriter<'_> {
@@ -36,13 +29,12 @@ impl Rewriter<'_> {
             self.replica.catching_up().is_empty() && self.replica.parts.disks.least_free() >= NON_URGENT_BYTES_MIN;
         let gain_min = if allows_non_urgent { 0 } else { URGENT_GAIN_PERCENT };
         for window in self.tracker.due(gain_min) {
-            // `has_space` is false if the last scan has found any disk short of space. Even then, rewrites go on while
-            // the disks of a majority have enough room (`writable_bytes`).
+            // Even if one disk is short of space, rewrites go on while the disks of a majority have enough room.
             let is_too_full = !self.has_space && self.replica.writable_bytes() < WINDOWS_BYTES_MIN;
             if is_too_full || Instant::now() >= end {
                 break;
             }
-            // The window may have changed since the scan. `compute` lets the node's other tasks run meanwhile.
+            // The window may have changed since the scan.
             let examined = compute(|| self.with_policy(|policy, tracker| tracker.examine(policy, window)));
             let Some(fragmented) = examined else { continue };
             let pace = Pace { is_urgent: fragmented.gain_percent >= URGENT_GAIN_PERCENT, is_busy: fragmented.is_busy };
@@ -53,22 +45,18 @@ impl Rewriter<'_> {
         Ok(())
     }
 
-    /// Read the data of one rewrite, propose it, and pause.
     pub(super) async fn rewrite(&mut self, rewrite: Rewrite, pace: Pace) -> io::Result<()> {
         let replica = self.replica;
         let began = Instant::now();
         let Some(body) = self.read_or_repair(&rewrite).await else { return Ok(()) };
         let bytes = body.len() as u64;
-        // Snapshots of the tree still need the extents that this rewrite replaces. Keeping those extents for the
-        // snapshots takes this much additional memory.
+        // Snapshots of the tree keep the extents that this rewrite replaces.
         let snapshot_memory = replica.state().charge_of(&rewrite);
         let outcome = replica.propose(Request::sessionless(Command::Rewrite(rewrite)), body).await.map_err(io_error)?;
-        // The entry is applied, but the state machine may have refused the command.
         outcome.map_err(io_error)?;
         replica.rewritten_bytes.fetch_add(bytes, Relaxed);
         self.spare_memory = self.spare_memory.saturating_sub(snapshot_memory);
 
-        // The pause leaves bandwidth to clients. It lasts `factor` times as long as the rewrite took.
         let factor = self.pause_factor(bytes, pace);
         if factor > 0 {
             // A rewrite may have stalled for any length of time. So only a limited time counts for the pause.
@@ -78,8 +66,8 @@ impl Rewriter<'_> {
         Ok(())
     }
 
-    /// Read the data of a rewrite. `None`: a body is damaged, or was freed meanwhile. This function has then tried to
-    /// repair the body, and a later round tries the rewrite again.
+    /// `None`: a body is damaged, or was freed meanwhile. This function has then tried to repair the body, and a later
+    /// round tries the rewrite again.
     async fn read_or_repair(&mut self, rewrite: &Rewrite) -> Option<Bytes> {
         let replica = self.replica;
         let log = &replica.parts.log;
@@ -96,7 +84,7 @@ impl Rewriter<'_> {
     }
 }
 
-/// Read and join the data of these extents. The log verifies the checksums. The error names the extent that has failed.
+/// The error names the extent that has failed.
 fn read(log: &Log, extents: &[CopiedExtent]) -> Result<Bytes, (CopiedExtent, StorageError)> {
     let mut parts = Vec::new();
     for extent in extents {

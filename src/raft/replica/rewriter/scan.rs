@@ -1,31 +1,22 @@
-//! Finds the parts of files that the leader should [defragment](super).
-//!
-//! The leader defragments a range by a *rewrite*: it proposes the same data again, as the body of one log entry. To
-//! find such ranges, it *scans* the files from time to time. A scan updates the `tracker`, which lists the fragmented
-//! parts of files. It also measures the free disk space and memory.
-//!
-//! If a disk is short of space ([`ROOM_BYTES`]), the scan also plans an *evacuation*: rewrites that empty bodies. For
-//! example, files use only 4 KiB of a body of 1 MiB. A rewrite of these 4 KiB lets the log free the whole body.
+//! Finds the parts of files that the leader should [defragment](super), and the bodies that it should evacuate.
 
 use super::task::{Rewriter, ScannedAt};
 use crate::base::blocking::compute;
 use keelfs_fs::{LogIndex, Rewrite};
 use std::time::{Duration, Instant};
 
-/// Scans must take only a small share of the time. If one took 10 ms, the next begins at least 300 ms after it began.
+/// Scans must take only a small share of the time.
 const SCAN_INTERVAL_FACTOR: u32 = 30;
 /// A disk is short of space if less than this is free.
 const ROOM_BYTES: u64 = 1 << 30;
 /// A disk is also short of space if less is free than the size of the log divided by this.
 const ROOM_PARTS: u64 = 4;
-/// One evacuation may write an eighth of the free space, within these limits. On a full disk, it uses the *reserve*,
-/// the space that the log has set aside for that case.
+/// One evacuation may write an eighth of the free space, within these limits. On a full disk, it uses the reserve.
 const EVACUATION_BYTES_MIN: u64 = 4 << 20;
 const EVACUATION_BYTES_MAX: u64 = 256 << 20;
 /// An evacuation needs so much free space, including the reserve. The rest of the reserve is for deletions.
 const RESERVE_BYTES_MIN: u64 = 32 << 20;
-/// How often a scan counts the memory that snapshots of the tree may still take. A rewrite uses up some of that memory,
-/// because the snapshots keep the *extents*, the records of a file's ranges, that the rewrite replaces.
+/// How often a scan counts the memory that snapshots of the tree may still take.
 const COUNT_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Rewriter<'_> {
@@ -33,8 +24,7 @@ impl Rewriter<'_> {
     /// evacuation, if a disk is short of space.
     pub(super) fn scan_if_due(&mut self) -> Vec<Rewrite> {
         let began = Instant::now();
-        // A scan finds something new only if an entry was applied, or if a further file has become idle, which means
-        // that the file was not written after the entry `idle_after`.
+        // A scan finds something new only if an entry was applied, or if a further file has become idle.
         let current = ScannedAt { applied: self.replica.state().applied(), idle_after: self.idle_after() };
         // While a disk is short of space, scans go on anyway: space may have been freed, or an evacuation may be due.
         let has_nothing_new = current == self.scanned && self.has_space;
@@ -43,8 +33,8 @@ impl Rewriter<'_> {
         }
         let evacuation = compute(|| {
             self.measure_room();
-            // The tracker usually visits only the extents that have changed. It visits all of them after a large
-            // change, such as the deletion of much data. Then a search for bodies to evacuate is worth repeating too.
+            // The tracker visits all extents after a large change, such as the deletion of much data. Then a search for
+            // bodies to evacuate is worth repeating too.
             let has_visited_all_extents = self.with_policy(|policy, tracker| tracker.update(policy));
             if has_visited_all_extents {
                 self.nothing_to_evacuate_at = None;
@@ -56,10 +46,8 @@ impl Rewriter<'_> {
         evacuation
     }
 
-    /// Update `has_space`, which says that no disk is short of space, and from time to time `spare_memory`.
     fn measure_room(&mut self) {
         let parts = &self.replica.parts;
-        // In the eager mode, which is for tests, any free space is enough.
         let needed = if self.is_eager { 0 } else { ROOM_BYTES.max(parts.log.bytes_on_disk() / ROOM_PARTS) };
         self.has_space = parts.disks.least_free() > needed;
         if Instant::now() >= self.next_count {
@@ -68,13 +56,11 @@ impl Rewriter<'_> {
         }
     }
 
-    /// The rewrites of the next evacuation, if one is due.
     fn plan_evacuation(&mut self) -> Vec<Rewrite> {
         let state = self.replica.state();
         let log = &self.replica.parts.log;
         // The next evacuation waits until the log has freed the bodies that the last one has emptied. That may take
-        // long if a backup still reads them. Keep only the bodies to wait for: those that the log still has, although
-        // no file refers to them.
+        // long if a backup still reads them.
         self.evacuated.retain(|index| log.has_body(index.0) && !state.refers_to(*index));
         // The log frees only the bodies of purged entries, so evacuating later ones would gain nothing yet.
         let purged = LogIndex(log.state().last_purged.map_or(0, |id| id.index));
@@ -89,13 +75,12 @@ impl Rewriter<'_> {
         rewrites
     }
 
-    /// Whether to search for bodies to evacuate. `purged` is the last purged entry.
+    /// `purged` is the last purged entry.
     fn is_evacuation_due(&self, purged: LogIndex) -> bool {
         if self.has_space {
             return false;
         }
         let is_last_evacuation_freed = self.evacuated.is_empty();
-        // After a search that has found nothing, a further purge brings new candidates.
         let may_find_candidates = self.nothing_to_evacuate_at != Some(purged);
         is_last_evacuation_freed && may_find_candidates
     }

@@ -1,9 +1,4 @@
-//! The leader finds out which data the witnesses may free, by asking the data nodes what they store.
-//!
-//! A [witness](super) is a node that votes, but frees all *bodies*, the data of writes, up to a log index: the
-//! *horizon*. A data node keeps the bodies, and *covers* the entries up to its newest Raft snapshot. The leader may
-//! raise the horizon only as far as enough data nodes cover the entries, so that each body that is still in use stays
-//! on a majority of the disks.
+//! The leader asks the data nodes which entries they cover.
 //!
 //! Decision: a data node covers only its snapshot, and not all entries that it has acknowledged. Otherwise:
 //!
@@ -26,13 +21,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-/// How long a member may take to respond.
 pub(super) const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 impl Replica {
-    /// Ask the responding data nodes for the indexes of their snapshots. Returns only the indexes that are higher than
-    /// what the state already records for their nodes. `wanted` is the index that the leader wants covered: a node
-    /// whose snapshot ends earlier begins a new one.
+    /// The snapshots of the responding data nodes that are newer than the state records. A node whose snapshot ends
+    /// before `wanted` begins a new one.
     pub(super) async fn newer_snapshots(&self, view: &MembershipView, wanted: LogIndex) -> BTreeMap<NodeId, LogIndex> {
         let data_nodes = view.responding.difference(&view.witnesses).copied();
         let asked = data_nodes.map(|node| async move {
@@ -43,7 +36,7 @@ impl Replica {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// The result of [`Replica::cover`] on `node`, which may be this node. `None`: the call has failed.
+    /// The result of [`Replica::cover`] on `node`, which may be this node.
     async fn snapshot_of(&self, node: NodeId, wanted: LogIndex) -> Option<LogIndex> {
         if node == self.id() {
             return self.cover(wanted).await.ok();
@@ -55,15 +48,12 @@ impl Replica {
 
     /// Returns the index of this node's newest snapshot. Begins another snapshot if the index is below `wanted`.
     pub(crate) async fn cover(&self, wanted: LogIndex) -> io::Result<LogIndex> {
-        // A deliberate bug for the simulation: all applied and durable entries count as covered, even without a
-        // snapshot.
         if bugs::is_enabled(Bug::HorizonAtMatchedIndex) {
             return Ok(self.holds());
         }
         let log = self.parts.log.clone();
         let newest = blocking(move || snapshot::newest(&log)).await?;
         let covered = LogIndex(newest.map_or(0, |meta| meta.last.index));
-        // A snapshot contains only applied entries, so a new one is of use only once `wanted` is applied.
         if covered < wanted && wanted <= self.parts.published.applied() {
             // openraft ignores this while it builds a snapshot. An error means that it has stopped.
             let _ = self.raft.trigger().snapshot().await;

@@ -1,11 +1,4 @@
-//! The leader decides here how much file data the witnesses may free, and tells them.
-//!
-//! A [witness](super) votes, but frees the *bodies*, the file data in log entries, up to a log index: the *horizon*.
-//! The other nodes, the *data nodes*, keep their bodies. A data node *covers* the entries up to its newest snapshot. In
-//! this file, a snapshot is always a Raft snapshot.
-//!
-//! Each needed body must stay on a majority of the disks. So a majority of the voters must be data nodes that cover the
-//! horizon. With one witness and two data nodes whose snapshots are at 900 and 700, the horizon may rise to 700.
+//! The leader raises the horizon, and tells the witnesses.
 //!
 //! The leader asks the data nodes for the indexes of their snapshots, and proposes an entry with these indexes and the
 //! new horizon. So the state records what each data node covers, also while that node is down.
@@ -31,7 +24,6 @@ const COVER_INTERVAL: Duration = Duration::from_millis(100);
 const LOG_START: LogIndex = LogIndex(0);
 
 impl Replica {
-    /// On the leader: raise the horizon again and again.
     pub(super) async fn keep_raising_horizon(&self) {
         loop {
             let view = self.next_round().await;
@@ -40,28 +32,22 @@ impl Replica {
         }
     }
 
-    /// Ask the data nodes for their snapshots, and raise the horizon to what a majority of the voters covers.
     pub(crate) async fn raise_horizon(&self, view: &MembershipView) -> Result<(), TryError> {
-        // The horizon is computed for one set of voters, so skip this round if the membership is not committed yet.
+        // The horizon is computed for one set of voters.
         if !view.committed {
             return Ok(());
         }
-        // A node that does not cover the given index begins a new snapshot. Every node covers `LOG_START`, so here the
-        // nodes only report the snapshots that they have.
+        // With `LOG_START`, no node begins a new snapshot.
         let snapshots = self.newer_snapshots(view, LOG_START).await;
         // The voters may have changed before this lock is taken. The state machine then refuses the proposed entry.
         let _no_change_of_voters = self.horizon_lock.lock().await;
         let state = self.state();
-        // A data node that has reported no newer snapshot covers what the state has recorded for it.
         let covered = |node| snapshots.get(&node).copied().or(state.covered_by(node));
         let horizon = if bugs::is_enabled(Bug::HorizonSkipsSilentNode) {
-            // A deliberate bug for the simulation: silent data nodes are ignored, so too few disks may have a body.
             view.responding.iter().copied().filter_map(covered).min()
         } else {
-            // The highest index that a majority of the voters covers.
             view.voters.reached(covered)
         };
-        // If no majority covers anything, the horizon stays where it is.
         self.propose_coverage(view, snapshots, horizon.unwrap_or(LOG_START)).await
     }
 
@@ -70,8 +56,7 @@ impl Replica {
     pub(crate) async fn hold_horizon(&self, voters: &BTreeSet<NodeId>) -> Result<OwnedMutexGuard<()>, MemberError> {
         let guard = self.horizon_lock.clone().lock_owned().await;
         let deadline = Instant::now() + COVER_TIME;
-        // An earlier leader may have raised the horizon in an entry that is not applied here yet. So first apply all
-        // committed entries. If that takes too long, the horizon is not known, and the change must be tried again.
+        // An earlier leader may have raised the horizon in an entry that is not applied here yet.
         let is_state_current = self.wait_applied(self.confirmed_index().await?, deadline).await;
         if !is_state_current {
             return Err(MemberError::InProgress);
@@ -91,8 +76,7 @@ impl Replica {
         Err(MemberError::InProgress)
     }
 
-    /// Propose an entry that records these indexes of snapshots and this horizon, unless it would change nothing. The
-    /// entry names the membership of `view`, and is refused if the membership has changed since.
+    /// The entry names the membership of `view`, and is refused if the membership has changed since.
     async fn propose_coverage(
         &self,
         view: &MembershipView,
@@ -106,8 +90,8 @@ impl Replica {
         self.propose_own(NodeCommand::Cover(Coverage { membership, snapshots, horizon })).await.map(drop)
     }
 
-    /// On the leader: send the horizon to the witnesses again and again. The log contains the horizon too, but a
-    /// witness with a full disk cannot accept the entry that would let it free space.
+    /// The log contains the horizon too, but a witness with a full disk cannot accept the entry that would let it free
+    /// space.
     pub(super) async fn keep_sending_horizon(&self) {
         loop {
             let view = self.next_round().await;
@@ -115,7 +99,6 @@ impl Replica {
             let horizon = self.state().horizon();
             let mut witnesses = peers.others();
             witnesses.retain(|(node, _)| view.witnesses.contains(node));
-            // A failed request is ignored, because the next round sends the horizon again.
             join_all(witnesses.into_iter().map(|node| peers.ask::<_, ()>(node, HORIZON, &horizon, ANSWER_TIME))).await;
         }
     }

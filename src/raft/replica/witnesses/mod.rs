@@ -1,26 +1,18 @@
 //! Witnesses: voters that need little disk space, because they keep file data only until enough other nodes have it.
 //!
-//! File data is stored in the *bodies* of log entries, and a body is *live* while a file refers to it. A *data node*
-//! keeps all live bodies. A witness has the log and the state too, but frees all bodies up to a log index, the
-//! *horizon*.
-//!
-//! A data node *covers* the entries up to its newest snapshot, which in this folder always means a Raft snapshot. Later
-//! entries in its log do not count: after a restart, the node may not know that they are committed, and may have to
-//! fetch their bodies again.
+//! A *data node* keeps all live bodies. A *witness* has the log and the state too, but frees all bodies up to a log
+//! index, the *horizon*. A data node *covers* the entries up to its newest snapshot, which in this folder always means
+//! a Raft snapshot.
 //!
 //! One rule keeps every live body on a majority of the disks: **the data nodes that cover the horizon are a majority of
 //! the voters.** The leader checks the rule when it raises the horizon and when it changes the voters, and does only
 //! one of these at a time.
 //!
 //! For example, the snapshots of two data nodes are at the entries 900 and 700, and the third voter is a witness. A
-//! majority needs both data nodes, so the leader raises the horizon to 700, and the witness frees the bodies up to
-//! there.
+//! majority needs both data nodes, so the leader raises the horizon to 700.
 //!
 //! A witness must be able to lead: after the loss of one data node, the witness may have entries that the remaining
-//! data node lacks. The witness transfers leadership as soon as a data node can take it.
-//!
-//! The leader finds out the [`coverage`] of the data nodes, and raises the [`horizon`]. This file starts the tasks, and
-//! contains the two that only a witness needs: one transfers leadership, and one counts the bytes that are kept.
+//! data node lacks.
 
 mod coverage;
 mod horizon;
@@ -38,7 +30,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How often each task checks what is due.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a witness has tried to transfer leadership. If the successor reaches no majority, each try costs an
 /// election.
@@ -49,11 +40,9 @@ const COUNT_PAUSE_FACTOR: u32 = 50;
 
 impl Replica {
     pub fn is_witness(&self) -> bool {
-        // `horizon` is `None` on a data node, which keeps all live bodies.
         self.parts.retention.horizon(&self.state()).is_some()
     }
 
-    /// The members that are witnesses.
     pub fn witnesses(&self) -> BTreeSet<NodeId> {
         self.parts.witnesses()
     }
@@ -80,8 +69,6 @@ impl Replica {
     ///
     /// Raising the horizon and sending it are separate tasks. The entry that raises it may wait for a witness whose
     /// disk is full, and that witness must still be told the current horizon, so that it frees space.
-    ///
-    /// The future is boxed and the function is never inlined, so that other crates do not compile the future again.
     #[inline(never)]
     pub fn tend_witnesses(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -94,8 +81,7 @@ impl Replica {
         })
     }
 
-    /// Wait for the next interval in which this node leads a cluster with witnesses. Returns what it knows of the
-    /// members.
+    /// Wait for the next interval in which this node leads a cluster with witnesses.
     async fn next_round(&self) -> MembershipView {
         loop {
             until_next(INTERVAL).await;
@@ -113,10 +99,9 @@ impl Replica {
             if !self.is_witness() {
                 continue;
             }
-            // The transfer needs votes, and a voter gives none for a moment after its restart.
             self.wait_for_restarted_voters().await;
-            // A member counts as dead only after `silence_max` without a response. A successor must meet a stricter
-            // limit, because a transfer to a node that has just died would fail.
+            // A successor must meet a stricter limit than `silence_max`, because a transfer to a node that has just
+            // died would fail.
             let responded_within = self.silence_max / 2;
             let view = self.view(responded_within);
             let is_able =
@@ -130,16 +115,13 @@ impl Replica {
         }
     }
 
-    /// On a witness: keep the number for [`Replica::kept_bytes`] up to date.
     async fn keep_counting_kept_bytes(&self) {
-        // The range of entries whose live bodies were counted last: from just above the horizon to the last applied
-        // entry. While that range stays the same, so does the result.
+        // The range of entries whose live bodies were counted last.
         let mut counted = None;
         loop {
             until_next(INTERVAL).await;
             let state = self.state();
             let began = Instant::now();
-            // On a witness, this is the index just above the horizon.
             let first = self.parts.retention.first_needed(&state);
             let range = (first, state.applied());
             if !self.is_witness() || counted == Some(range) {

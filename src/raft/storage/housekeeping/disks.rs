@@ -1,8 +1,4 @@
 //! Keeps a node working when its disk fills up.
-//!
-//! [Housekeeping](super) runs a *round* of checks twice a second. Each round measures the disk, and a leader whose disk
-//! is full transfers leadership to a node with space. A separate loop refills the *reserve*, the space that the log
-//! sets aside for a full disk.
 
 use super::task::{Housekeeping, INTERVAL, LastRounds};
 use crate::base::blocking::{blocking, io_error};
@@ -17,11 +13,9 @@ use std::time::{Duration, Instant};
 const RESERVE_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Housekeeping {
-    /// Measure the disk, and log when it has become full or has space again. `last` has the result of the previous
-    /// round, and gets that of this one.
+    /// Log when the disk has become full or has space again.
     pub(super) fn measure_disk(&self, last: &mut LastRounds) {
         let is_full = self.parts.disks.is_full();
-        // Only a *witness*, a voter that frees the data of files early, has a `horizon`.
         let is_witness = self.parts.retention.horizon(&self.parts.published.state()).is_some();
         match (last.is_full, is_full) {
             (false, true) if is_witness => {
@@ -54,7 +48,6 @@ impl Housekeeping {
         }
     }
 
-    /// A leader with a full disk transfers leadership to a node with space.
     pub(super) async fn transfer_if_full(&self) {
         let Parts { disks, leases, .. } = &*self.parts;
         let metrics = self.parts.metrics.now();
@@ -64,28 +57,24 @@ impl Housekeeping {
         }
 
         let voters = Voters::of(&metrics.membership_config);
-        // Request a transfer if this disk is full, and a majority has space. After a failed attempt, requests fail for
-        // a while.
         let bytes_in_flight = 0;
         let is_requested_here = disks.decide(&voters, bytes_in_flight) == Decision::Transfer
             && disks.request_transfer() == TransferAttempt::Running;
         // A proposal may have requested a transfer too. Its check also counts the bytes of the proposals in flight, and
         // so may find the disk full although this round does not.
         let must_transfer = is_requested_here || disks.is_transferring();
-        // The successor must be a voter that has responded within `SILENT_AFTER`, and has space.
         if must_transfer && let Some(successor) = self.parts.successor(SILENT_AFTER, |node| disks.has_space(node)) {
             tracing::warn!("the disk of this leader is full: transferring leadership to node {successor}");
-            // The leases that this leader has given must end before another node leads.
             leases.end_promises().await;
             let _ = self.raft.trigger().transfer_leader(successor).await;
         }
     }
 
-    /// Refill the log's reserve of disk space as soon as a part of it was used. This runs beside the rounds, because a
-    /// round that frees the space of unused data takes long, and the disk may become full meanwhile.
+    /// This runs beside the rounds, because a round that reclaims space takes long, and the disk may become full
+    /// meanwhile.
     ///
-    /// Only the refilling runs in tokio's pool for blocking work. The check opens no file, and runs on this thread. If
-    /// the frequent checks used the pool, a thread of the pool would never be idle long enough to end.
+    /// The check opens no file, and runs on this thread. If the frequent checks used tokio's pool for blocking work, a
+    /// thread of the pool would never be idle long enough to end.
     pub(super) async fn keep_refilling_reserve(&self) {
         let mut appended = self.parts.appended.subscribe();
         loop {
@@ -95,8 +84,7 @@ impl Housekeeping {
                     tracing::error!("cannot fill the reserve of disk space: {e}");
                 }
             }
-            // Wait for a new entry, or for the interval. The sleep then keeps a busy node from checking after each
-            // entry.
+            // The sleep keeps a busy node from checking after each entry.
             tokio::select! {
                 _ = appended.changed() => {}
                 () = until_next(INTERVAL) => {}

@@ -1,19 +1,16 @@
-//! Housekeeping of one replica: it writes Raft snapshots, purges the log, and reclaims disk space.
+//! Housekeeping of one replica. In this folder, a snapshot is always a Raft snapshot.
 //!
-//! Without this task, the log would only grow. In this folder, a snapshot is always a Raft snapshot. Twice a second, a
-//! *round* of the task looks at the [`disks`], and checks whether one of three steps is due:
+//! Twice a second, a *round* of the task looks at the [`disks`], and checks whether one of three steps is due:
 //!
 //! 1. Write a snapshot, so that a restart has fewer entries to replay ([`snapshots`]).
-//! 2. *Purge* the entries that the snapshot covers ([`purge`]). An entry's *body*, the data that was written with it,
-//!    stays on disk, because the log is also where files keep their contents.
-//! 3. *Reclaim* the space of the bodies to which no file refers ([`reclaim`]).
+//! 2. Purge the entries that the snapshot covers, except for their bodies ([`purge`]).
+//! 3. Reclaim the space of dead bodies ([`reclaim`]).
 //!
 //! While writes continue, the growth of the log makes these steps due. When writes pause, the steps run once more.
 //! Otherwise the bodies that the last writes have replaced would stay until the next writes. While space is *short*,
 //! which means that the disk is full or nearly full, each step is due sooner.
 //!
-//! openraft's own policies for snapshots and purges are off, so this task triggers both. A node also takes a snapshot
-//! for the sake of a *witness*, a node that votes but does not keep bodies (`replica/witnesses/coverage.rs`).
+//! A node also takes a snapshot for the sake of a witness (`replica/witnesses/coverage.rs`).
 
 mod disks;
 mod purge;
@@ -28,12 +25,9 @@ use crate::base::pauses::until_next;
 use std::time::{Duration, Instant};
 use task::{INTERVAL, LastRounds, PAUSE_BYTES};
 
-/// How often freed memory is returned to the system.
 const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Housekeeping {
-    /// Run the rounds forever. Beside them, refill the space that the log sets aside for a full disk, and return freed
-    /// memory to the system.
     pub async fn run(self) {
         let mut last = LastRounds::new(Instant::now(), self.parts.published.applied());
         let rounds = async {
@@ -45,8 +39,6 @@ impl Housekeeping {
         futures_util::join!(rounds, self.keep_refilling_reserve(), return_memory());
     }
 
-    /// Record when, and at which index, the log has last grown by [`PAUSE_BYTES`]. If that was long ago, writes have
-    /// paused.
     fn record_growth(&self, last: &mut LastRounds) {
         if self.parts.log.bytes_since(last.grown_to) >= PAUSE_BYTES {
             last.grown_at = Instant::now();
@@ -54,23 +46,17 @@ impl Housekeeping {
         }
     }
 
-    /// Update what is known about disks and members, and then do the steps that are due.
     async fn round(&self, last: &mut LastRounds) {
         self.measure_disk(last);
         self.record_growth(last);
         self.parts.disks.set_witnesses(self.parts.witnesses());
-        // A leader records for the status how far each member lags, and gives up leadership if its own disk is full.
         self.record_lags();
         self.transfer_if_full().await;
-        // A backup reads from a *view*, an older state whose bodies must stay. End the views that nobody reads any
-        // more, which would otherwise keep those bodies forever.
         self.parts.views.end_idle();
 
         let metrics = self.parts.metrics.now();
         let snapshot_index = metrics.snapshot.map_or(0, |id| id.index);
         let purged = metrics.purged.map_or(0, |id| id.index);
-        // A node that receives a snapshot asks the members that the snapshot names for the bodies. So the snapshot of a
-        // leader is *stale*, and must be replaced, if it lacks the leader's current address.
         let needs_snapshot =
             self.snapshot_is_due(snapshot_index, last) || self.leads_with_stale_snapshot(snapshot_index, last);
         if needs_snapshot {

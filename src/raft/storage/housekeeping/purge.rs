@@ -1,11 +1,5 @@
 //! Decides up to which entry the log is purged.
 //!
-//! The entries that the Raft snapshot covers are no longer needed for a restart, so [housekeeping](super) asks openraft
-//! to *purge* them: to remove them from the log, except for their *bodies*, the file data that they carry. But the last
-//! ones are kept, so that a follower that was down for a short time can catch up with entries. For example, with a
-//! snapshot at entry 5000, the log is purged up to entry 4000 if the entries are small, and at most up to entry 4900 if
-//! they are large.
-//!
 //! A purge never reaches an entry that is not applied, on which openraft would panic (its issue 2116). A snapshot
 //! covers only applied entries, and openraft 0.10.2 carries out a requested purge only up to the snapshot, and only
 //! once the snapshot exists (`Condition::Snapshot`). It also first drops any pending replies to the proposers of the
@@ -18,9 +12,7 @@ use super::task::Housekeeping;
 const SHORT_KEEP_ENTRIES: u64 = 10;
 
 impl Housekeeping {
-    /// The last entry that may be purged, if the newest snapshot is at the index `snapshot`. Between `keep_entries_min`
-    /// and `keep_entries` entries before it are kept, depending on their size. Only a few are kept if
-    /// `is_space_short`, which means that the disk is full or nearly full.
+    /// The last entry that may be purged, if the newest snapshot is at the index `snapshot`.
     pub(super) fn purge_point(&self, snapshot: u64, is_space_short: bool) -> u64 {
         let end = snapshot.min(self.parts.published.applied().0);
         if is_space_short {

@@ -1,14 +1,7 @@
-//! Frees the disk space of deleted and overwritten data.
+//! Frees the disk space of dead bodies, once their entries are purged, and compacts nearly empty segments.
 //!
-//! The data of a write is the *body* of its log entry. This file reclaims the bodies to which no file refers. It also
-//! *compacts* nearly empty segments, the files of the log, by moving their remaining bodies.
-//!
-//! For example, a file is deleted. The bodies with its data can be freed once Raft has also purged their entries, which
-//! until then are part of the Raft log. But a running backup reads an older state, its [view](crate::base::views), in
-//! which the file may still exist. The bodies of a view are kept, unless the disk is full: then the backup is ended.
-//!
-//! A *witness*, a node that votes but need not store the contents of files, also reclaims all bodies up to its
-//! *horizon*: the index up to which enough other nodes have them.
+//! The bodies of a [view](crate::base::views) are kept, unless the disk is full. A witness also reclaims all bodies up
+//! to its horizon.
 
 use super::task::{Housekeeping, LastReclaim, LastRounds, PAUSE_TIME, WorkLeft};
 use crate::base::blocking::{blocking, io_error};
@@ -21,13 +14,11 @@ use std::time::{Duration, Instant};
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(120);
 /// The pause between two steps of compaction. Each moves at most 32 MiB.
 const COMPACT_INTERVAL: Duration = Duration::from_secs(2);
-/// How often space is reclaimed while it is short.
 const SHORT_RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why space should be reclaimed, the most urgent reason first.
 enum Reason {
     SpaceIsShort,
-    /// This node is a witness, and its horizon has risen.
     NewHorizon,
     UnfinishedCompaction,
     /// Writes have paused, and no reclaiming has run during this pause.
@@ -50,13 +41,12 @@ impl Reason {
 }
 
 impl Housekeeping {
-    /// Whether to reclaim space in this round of housekeeping. The caller also reclaims after each new purge.
+    /// The caller also reclaims after each new purge.
     pub(super) fn reclaim_is_due(&self, last: &LastRounds) -> bool {
         let reclaimed = &last.reclaimed;
         let WorkLeft { can_compact_more, kept_for_backups } = reclaimed.work_left;
         let pause_counts_from = last.grown_at + PAUSE_TIME;
         let is_new_pause = last.have_writes_paused() && reclaimed.at < pause_counts_from;
-        // `first_needed` is the index after the horizon on a witness, and always 0 on a data node.
         let has_new_horizon = self.parts.retention.first_needed(&self.parts.published.state()) > reclaimed.first_needed;
         let has_new_entries = self.parts.published.applied() > reclaimed.applied;
 
@@ -78,10 +68,8 @@ impl Housekeeping {
         has_work && reclaimed.at.elapsed() >= reason.interval(reclaimed.took)
     }
 
-    /// Reclaim the space of the bodies to which no file refers.
     pub(super) async fn reclaim(&self, last: &mut LastRounds) {
-        // The install of a peer's Raft snapshot holds the lock `space`. The bodies that it fetches look unused until it
-        // has published its state. So reclaim nothing during an install, and hold the lock until reclaiming is done.
+        // Reclaim nothing during the install of a peer's Raft snapshot.
         let Ok(space) = self.parts.space.clone().try_lock_owned() else { return };
         let log = self.parts.log.clone();
         let state = self.parts.published.state();
@@ -111,7 +99,6 @@ impl Housekeeping {
             drop(space);
             Ok(WorkLeft { can_compact_more: can_compact_more?, kept_for_backups: kept_for_backups.get() })
         });
-        // After a failure, whatever work was left before is still left.
         let work_left = reclaimed.await.unwrap_or_else(|e| {
             tracing::error!("cannot reclaim space: {e}");
             last.reclaimed.work_left

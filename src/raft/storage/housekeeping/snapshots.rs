@@ -1,12 +1,8 @@
 //! Decides when a Raft snapshot is due.
 //!
 //! A snapshot is due after a number of bytes or entries, because a restart replays the entries after it. If the state
-//! is large, each node then waits for its own *slot* of time, so that the nodes are not all slowed down at once
-//! ([`crate::storage::schedule`]). A leader also needs a new snapshot if the old one lacks its address,
-//! and every node does after a rise of the format.
-//!
-//! [Housekeeping](super) asks in each of its *rounds*, twice a second. The parameter `last` is what the rounds have
-//! found so far, such as whether space is *short*: whether the disk is full or nearly full.
+//! is large, each node then waits for its slot ([`crate::storage::schedule`]). A leader also needs a new snapshot if
+//! the old one lacks its address, and every node does after a rise of the format.
 
 use super::task::{ComparedIndexes, Housekeeping, LastRounds};
 use crate::base::blocking::compute;
@@ -20,7 +16,7 @@ use std::time::Instant;
 /// Many small entries take long to replay, so a snapshot is also due after so many entries.
 const SNAPSHOT_AFTER_ENTRIES: u64 = 100_000;
 /// Replaying an entry costs about as much as writing so many inodes to a snapshot. A snapshot should not cost more than
-/// the replay that it avoids, so with 8 million inodes, it is due only after a million entries.
+/// the replay that it avoids.
 const INODES_PER_ENTRY: u64 = 8;
 /// Between two snapshots, the log grows by at least so many times the space that a snapshot needs.
 const LOG_PER_SNAPSHOT: u64 = 6;
@@ -30,7 +26,7 @@ const PAUSE_SNAPSHOT_AFTER_BYTES: u64 = 16 << 20;
 const SHORT_SNAPSHOT_AFTER_BYTES: u64 = 4 << 20;
 
 impl Housekeeping {
-    /// Whether to begin a snapshot now. `snapshot` is the index of the newest one.
+    /// `snapshot` is the index of the newest one.
     pub(super) fn snapshot_is_due(&self, snapshot: u64, last: &mut LastRounds) -> bool {
         let log_bytes = self.parts.log.bytes_since(snapshot);
         if last.is_space_short {
@@ -49,13 +45,11 @@ impl Housekeeping {
         schedule.may_begin(state.cluster_time(), waited)
     }
 
-    /// While space is short, snapshots are due sooner: the data of an entry can be freed only after the entry is
-    /// purged, and only entries that a snapshot covers can be purged. But a snapshot must fit on the disk, and
-    /// snapshots must not be most of what is written. The log has grown by `log_bytes` since the last snapshot.
+    /// Snapshots are due sooner, because only the bodies of entries that a snapshot covers can be freed. But a snapshot
+    /// must fit on the disk. The log has grown by `log_bytes` since the last snapshot.
     fn snapshot_is_due_while_short(&self, log_bytes: u64, last: &LastRounds) -> bool {
         let (free_bytes, snapshot_bytes) = self.parts.log.space_for_snapshot();
-        // Four times the snapshot's size keeps snapshots a small part of what is written. But the threshold is never
-        // above `snapshot_after_bytes`, which applies with plenty of space.
+        // Four times the snapshot's size keeps snapshots a small part of what is written.
         let short_threshold = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * snapshot_bytes);
         let enough_bytes = short_threshold.min(self.tuning.snapshot_after_bytes);
         // The log of a full node hardly grows, so there a snapshot is also due after some time.
@@ -63,7 +57,6 @@ impl Housekeeping {
         (log_bytes >= enough_bytes || is_overdue) && free_bytes >= snapshot_bytes
     }
 
-    /// Whether so many bytes of log since the last snapshot justify a new one.
     fn is_worth_a_snapshot(&self, log_bytes: u64, last: &LastRounds) -> bool {
         let is_due_in_pause = log_bytes >= PAUSE_SNAPSHOT_AFTER_BYTES && last.have_writes_paused();
         if log_bytes < self.tuning.snapshot_after_bytes && !is_due_in_pause {
@@ -75,15 +68,15 @@ impl Housekeeping {
 
     /// Whether this node leads, its snapshot lacks its current address, and there is space for a new snapshot.
     ///
-    /// A snapshot contains the membership at its index. A node that receives the leader's snapshot asks only those
-    /// members for the bodies, and all of them may have left the cluster since. So the snapshot of a leader must name
-    /// at least the leader itself, at its current address.
+    /// A node that receives the leader's snapshot asks only the members in that snapshot for the bodies, and all of
+    /// them may have left the cluster since. So the snapshot must name at least the leader itself, at its current
+    /// address.
     pub(super) fn leads_with_stale_snapshot(&self, snapshot: u64, last: &mut LastRounds) -> bool {
         let Parts { own, log, published, .. } = &*self.parts;
         let metrics = self.parts.metrics.now();
         let membership_index = metrics.membership_config.log_id().map_or(0, |id| id.index);
-        // A snapshot contains only applied entries. So a new one helps only if the entry of the current membership is
-        // after the old snapshot, and is applied already.
+        // A new snapshot helps only if the entry of the current membership is after the old one, and is applied
+        // already.
         let has_changed_since_snapshot = (snapshot + 1..=published.applied().0).contains(&membership_index);
         let may_be_stale = metrics.state.is_leader() && has_changed_since_snapshot;
         // The comparison below reads the disk, so a pair of a snapshot and a membership that agree is not read again.
@@ -93,7 +86,6 @@ impl Housekeeping {
             return false;
         }
 
-        // This function is not async, so it reads the disk in `compute`, which lets the node's other tasks go on.
         let (stored, (free_bytes, snapshot_bytes)) = compute(|| (newest(log), log.space_for_snapshot()));
         let Ok(Some(stored)) = stored else { return false };
         let Ok(meta) = stored.snapshot_meta() else { return false };
@@ -104,7 +96,6 @@ impl Housekeeping {
         !agrees && free_bytes >= snapshot_bytes
     }
 
-    /// The facts that determine this node's slot. The members take their turns by `rank`, the order of their ids.
     fn schedule(&self, state: &State) -> Schedule {
         let inodes = match state.answer(&Query::Usage) {
             Ok(Answer::Usage(usage)) => usage.inodes,

@@ -1,7 +1,4 @@
-//! Writes a Raft snapshot of the state when openraft asks for one, and describes the result to openraft.
-//!
-//! The [`Builder`] has a clone of the state, so further entries are applied meanwhile. A full disk does not end the
-//! node: the former Raft snapshot then stays the newest one.
+//! Writes a Raft snapshot from a clone of the state, while further entries are applied.
 
 use crate::base::blocking::{durable, in_background, io_error, is_full};
 use crate::base::errors::storage_error;
@@ -15,7 +12,6 @@ use openraft::storage::RaftSnapshotBuilder;
 use std::io;
 use std::sync::Arc;
 
-/// Writes a Raft snapshot of a state, while apply continues.
 pub struct Builder {
     /// `None`: no entry is applied, so there is nothing to write.
     pub(super) meta: Option<StoredMeta>,
@@ -30,20 +26,18 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let Parts { log, failure, .. } = &*self.parts;
         let Some(meta) = self.meta.clone() else { return on_disk(log, None) };
         // openraft may apply an entry before it is durable here. The Raft snapshot will refer to the entry's body, so
-        // sync the log first: append nothing, and wait until that append is durable, and with it all earlier ones.
+        // sync the log first, with an empty append.
         durable(|done| log.append(Vec::new(), done)).await?;
 
         let written = {
             let log = log.clone();
             let state = self.state.clone();
             let meta = meta.clone();
-            // Writing the whole state may take long, so it runs on a thread of low priority.
             in_background(move || snapshot::write(&log, &meta, &state)).await
         };
         match written {
             // Returning an error would end the node, although a later try may find space. So openraft gets the former
-            // Raft snapshot as the result, and the log keeps the entries after it. If the former one is damaged,
-            // openraft is told that there is no Raft snapshot.
+            // Raft snapshot as the result, and the log keeps the entries after it.
             Err(e) if is_full(&e) => {
                 tracing::warn!("no space for a snapshot: {e}");
                 match snapshot::newest(log) {
@@ -52,7 +46,6 @@ impl RaftSnapshotBuilder<Types> for Builder {
                 }
             }
             written => {
-                // Any other error ends the node. A storage error is first recorded as the reason of that failure.
                 failure.report_storage_error(written)?;
                 on_disk(log, Some(&meta))
             }
@@ -60,14 +53,12 @@ impl RaftSnapshotBuilder<Types> for Builder {
     }
 }
 
-/// Describe the newest Raft snapshot of this log to openraft. `newest` is its metadata, or `None` if there is no
-/// snapshot.
+/// Describe the newest Raft snapshot of this log to openraft.
 pub(super) fn on_disk(log: &Log, newest: Option<&StoredMeta>) -> io::Result<Snapshot<SnapshotData>> {
     let meta = newest.map(StoredMeta::snapshot_meta).transpose().map_err(io_error)?.unwrap_or_default();
     Ok(Snapshot { meta, snapshot: SnapshotData::OnDisk(log.clone()) })
 }
 
-/// Whether the error says that stored data is damaged, as opposed to a full disk or a failed system call.
 pub(super) fn is_damage(error: &io::Error) -> bool {
     matches!(storage_error(error), Some(StorageError::Damaged { .. }))
 }

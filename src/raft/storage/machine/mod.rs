@@ -35,7 +35,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// openraft with this state machine.
 pub type Raft = openraft::Raft<Types, Machine>;
 
 /// Committed entries. On the leader, each may come with the responder that takes the reply to its proposer.
@@ -57,7 +56,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Begin with the published state, which was loaded from this Raft snapshot.
+    /// `loaded` is the Raft snapshot from which the published state was loaded.
     pub fn new(parts: Arc<Parts>, loaded: SnapshotMeta) -> Machine {
         let state = State::clone(&parts.published.state());
         let machine = Machine { state, meta: loaded, parts };
@@ -65,12 +64,7 @@ impl Machine {
         machine
     }
 
-    /// Publish the *last stamp* of a state that comes from a Raft snapshot: the cluster time, with the index and the
-    /// term of the entry that has set it. A new leader needs that term to ask the voters how long the cluster was down
-    /// ([`crate::members::downtime`]).
-    ///
-    /// The Raft snapshot contains the cluster time, but not which entry has set it. So the stamp gets the index 0,
-    /// which means unknown, and the term of the Raft snapshot's last entry.
+    /// A new leader needs the term of the last stamp to ask the voters about the [downtime](crate::members::downtime).
     fn publish_loaded_stamp(&self) {
         if let Some(last) = &self.meta.last_log_id {
             let term = last.leader_id.term;
@@ -134,7 +128,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Apply entries from the front of the batch while `goes_on` accepts them. Then publish the state, and reply.
+    /// Apply entries from the front of the batch while `goes_on` accepts them.
     fn apply_while(&mut self, batch: &mut Batch, goes_on: impl Fn(&Machine, &Entry) -> bool) -> io::Result<()> {
         let mut replies = Vec::new();
         let mut hashes = Vec::new();
@@ -153,7 +147,6 @@ impl Machine {
                     self.state.format()
                 )));
             }
-            // The hashes are for comparisons with other replicas. Events are the changes that `keelfs watch` reports.
             hashes.push((self.state.applied(), self.state.hash()));
             events.extend(self.state.take_events().into_iter().map(|event| (raised_by(&entry), event)));
             if let Some(responder) = responder {
@@ -172,8 +165,7 @@ impl Machine {
         Ok(())
     }
 
-    /// A clone of the state, with the metadata that a Raft snapshot of it would have. This is for a peer that repairs
-    /// itself with this node's state ([`crate::repair::state`]). `None`: no entry is applied.
+    /// For a peer that repairs itself with this node's state ([`crate::repair::state`]). `None`: no entry is applied.
     pub fn current(&mut self) -> Option<(StoredMeta, State)> {
         Some((StoredMeta::new(&self.meta)?, self.state.clone()))
     }
@@ -195,8 +187,6 @@ impl RaftStateMachine<Types> for Machine {
         while let Some(batch) = batches.next().await {
             let mut batch = batch.into_iter().collect::<io::Result<Batch>>()?;
             while let (Some((first, _)), Some((last, _))) = (batch.front(), batch.back()) {
-                // An entry is *announced* when all holders of leases have heard it. Wait until at least the first entry
-                // is announced. `upto` is the last announced entry of the batch.
                 let upto = self.parts.leases.wait_announced(first.log_id.index, last.log_id.index).await;
                 self.apply_up_to(&mut batch, upto)?;
             }
@@ -215,7 +205,6 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot<SnapshotData>>> {
         let log = self.parts.log.clone();
-        // Reading the metadata of the newest Raft snapshot may wait for the disk, so another thread does that.
         match blocking(move || snapshot::newest(&log)).await {
             // Replace a damaged Raft snapshot with one of the state in memory. If that does not fit on the disk, the
             // next call finds the damage again.
@@ -244,12 +233,9 @@ async fn free_later(state: State) -> io::Result<()> {
     .await
 }
 
-/// The session whose kernel has already reported this entry's *events* (its changes), so that the session need not be
-/// told of them. [`NO_SESSION`]: all sessions must be told.
+/// The session whose kernel has already reported this entry's events. [`NO_SESSION`]: all sessions must be told.
 ///
-/// When a program changes a file through a mount, the kernel itself notifies the programs that watch the file on that
-/// mount. A compare-and-swap is an exception: the kernel sees only that an attribute was set, and not that the file's
-/// content has changed.
+/// For a compare-and-swap, the kernel sees only that an attribute was set, and not that the file's content has changed.
 fn raised_by(entry: &Entry) -> SessionId {
     let EntryPayload::Normal(proposal) = &entry.payload else { return NO_SESSION };
     let Request { command, session, .. } = &proposal.stamped.request;

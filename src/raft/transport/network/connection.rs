@@ -1,9 +1,4 @@
 //! How a request of openraft reaches one peer, and how a failure is reported to openraft.
-//!
-//! A node has several TCP connections to each peer, so that large messages delay no election. Each is a [`Link`] with
-//! one [`Purpose`]: `Control` for votes and heartbeats, `Append` for entries, and `Snapshot` for Raft snapshots.
-//! openraft knows nothing of links, and sends through a [`Connection`], which picks the link for each request. The
-//! [parent module](super) follows a request all the way.
 
 use crate::base::types::Types;
 use crate::parts::Parts;
@@ -30,8 +25,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// The link to the peer's current address. The address is looked up for each call, because a host name may resolve
-    /// to another address at any time.
+    /// The address is looked up for each call, because a host name may resolve to another address at any time.
     pub(super) fn link(&self, purpose: Purpose) -> Rpc<Link> {
         let peers = &self.parts.peers;
         let membership = self.parts.metrics.membership();
@@ -42,7 +36,6 @@ impl Connection {
         }
     }
 
-    /// Send a request without a body, and wait at most `time` for the header of the response.
     pub(super) async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         purpose: Purpose,
@@ -55,11 +48,7 @@ impl Connection {
     }
 }
 
-/// Convert the error of a call for openraft, which tries again at once after `Network`, and backs off after
-/// `Unreachable`.
-///
-/// `Network` is for a request that may have arrived: the link broke, the time ran out, or the peer sent a refusal. All
-/// other errors are `Unreachable`, such as a failure to connect, or a response that cannot be decoded.
+/// openraft tries again at once after `Network`, and backs off after `Unreachable`.
 pub(super) fn rpc_error(error: io::Error) -> RPCError<Types> {
     match error.get_ref().and_then(|error| error.downcast_ref::<NetError>()) {
         Some(lost) if lost.may_have_arrived() => RPCError::Network(NetworkError::new(lost)),
@@ -67,7 +56,6 @@ pub(super) fn rpc_error(error: io::Error) -> RPCError<Types> {
     }
 }
 
-/// The error after which openraft backs off.
 pub(super) fn unreachable(why: impl ToString) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::from_string(why))
 }

@@ -1,10 +1,4 @@
 //! The requests that can lead to a new leader: for a vote, and for a transfer of leadership.
-//!
-//! A leader gives other nodes [leases](crate::leases), under which they answer reads without asking it. Those reads
-//! could be stale if another leader were elected before the leases have ended. So a leader gives leases only for the
-//! time in which it is *trusted*: the time in which no other node can be elected. Two rules here protect that time. A
-//! node asks for no votes while a leader may still be trusted, and a leader transfers leadership only after all its
-//! leases have ended.
 
 use super::connection::{Connection, unreachable};
 use crate::base::types::{Types, entry_id, log_id};
@@ -32,7 +26,6 @@ impl Connection {
         self.ask_for_vote(messages::PRE_VOTE, request, time).await
     }
 
-    /// Send a request of the kind `VOTE` or `PRE_VOTE`.
     pub(super) async fn ask_for_vote(
         &self,
         kind: u8,
@@ -56,7 +49,6 @@ impl Connection {
         })
     }
 
-    /// Tell the peer that this leader transfers leadership, and to which node.
     pub(super) async fn send_leadership_transfer(
         &self,
         request: TransferLeaderRequest<Types>,
@@ -66,15 +58,14 @@ impl Connection {
         if self.parts.leases.trust.leader() != Some(request.from_leader().leader_id) {
             return Err(unreachable("the term of this transfer is over"));
         }
-        // Each lease is a *promise* that no other leader is elected while it lasts, so the leases that this leader has
-        // given must end first. If keelfs has asked for the transfer, they have ended already: keelfs waits for them
-        // beforehand, because openraft accepts no changes during a transfer. But openraft also begins a transfer by
-        // itself, when the leader is removed, and then the wait happens here.
+        // If keelfs has asked for the transfer, the leases have ended already: keelfs waits for them beforehand,
+        // because openraft accepts no changes during a transfer. But openraft also begins a transfer by itself, when
+        // the leader is removed, and then the wait happens here.
         self.parts.leases.end_promises().await;
 
-        // openraft calls this for each voter, on the `Connection` that sends entries, so `self.purpose` is `Append`.
-        // The successor needs all entries before it campaigns, so its message follows them on that TCP connection. The
-        // other voters get the message on the `Control` connection, where it waits behind no entries.
+        // openraft calls this for each voter, on the `Connection` that sends entries. The successor needs all entries
+        // before it campaigns, so its message follows them on that link. The messages to the other voters must not wait
+        // behind entries.
         let successor = *request.to_node_id();
         let purpose = if successor == self.node { self.purpose } else { Purpose::Control };
         let transfer = Transfer {
@@ -83,7 +74,6 @@ impl Connection {
             last: request.last_log_id().copied().map(entry_id),
         };
         let Transferred::Accepted = self.ask(purpose, messages::TRANSFER, &transfer, option.hard_ttl()).await?;
-        // The outer `Ok` says that the peer has responded, and the inner one that it has accepted the transfer.
         Ok(Ok(()))
     }
 }

@@ -26,7 +26,7 @@
 //!
 //! * Entries are sent in order, on one link. Nothing is resent here: openraft gets the error, and tries again.
 //! * A failure of the network is never turned into a response. A peer that could not be asked has granted no vote.
-//! * The commit index in a message covers only entries that every holder of a [lease](crate::leases) has heard.
+//! * The commit index in a message covers only entries that every [leaseholder](crate::leases) has heard.
 //! * A leader sends no heartbeat and no entry while it is [quiet](crate::base::giving_way).
 //! * A leader transfers leadership only after all its leases have ended.
 //!
@@ -62,12 +62,9 @@ const APPEND_TIME: Duration = Duration::from_secs(8);
 /// out on a slow link, and be sent twice.
 const SLOW_LINK_BYTES_PER_SECOND: u64 = 32 << 10;
 
-/// Creates the [`Connection`]s for openraft.
 pub struct Network(pub Arc<Parts>);
 
 impl Network {
-    /// A connection that uses the link for `purpose`. It looks up the peer's address in the current membership for each
-    /// request, and falls back to `first_address` if that membership lacks the peer.
     fn connection(&self, node: NodeId, member: &Member, purpose: Purpose) -> Connection {
         Connection { node, first_address: member.address.clone(), purpose, parts: self.0.clone() }
     }
@@ -108,21 +105,19 @@ impl Connection {
         time: Duration,
     ) -> Rpc<impl Future<Output = AppendResponse> + use<>> {
         self.parts.giving_way.may_send().await;
-        // The follower may apply only what every holder of a lease has heard, so lower the commit index to that.
+        // The follower may apply only what every leaseholder has heard.
         request.leader_commit = self.parts.leases.announced_id(request.leader_commit);
         // The follower's response names no entry, but openraft's result must: `previous` after a conflict, and `last`
         // after a success.
         let previous = request.prev_log_id;
         let last = last_of(&request);
-        // Followers with a lease get each commit index at once, in a separate message if necessary. To save that
-        // message, record how far this request lets the follower apply: up to the commit index, but not beyond `last`,
-        // where the follower's log ends after this request. If either of the two is `None`, so is the minimum.
+        // The follower can apply up to the commit index, but not beyond `last`, where its log ends after this request.
         if let Some(applicable) = request.leader_commit.min(last) {
             self.parts.leases.mark_told(self.node, applicable.index);
         }
 
         let message = messages::append_message(&request).map_err(unreachable)?;
-        // `link.start` may wait, so release the request's entries now. The message has all that is needed.
+        // `link.start` may wait, so release the request's entries now.
         drop(request);
         let sent = Instant::now();
         let response = link.start(message, sent + time).await.map_err(|e| rpc_error(io_error(e)))?;
@@ -138,7 +133,6 @@ impl Connection {
             }
             let Appended { answer, disk } = messages::header(&response).map_err(unreachable)?;
             parts.disks.record_report(node, disk);
-            // A follower with a lease reports which entries it has heard.
             if let Some(report) = messages::report(&response) {
                 parts.leases.record_report(node, &report);
             }
@@ -157,7 +151,6 @@ impl RaftNetworkV2<Types> for Connection {
         response.await
     }
 
-    /// Send the requests of `input` in order, without waiting for each response. Returns the stream of their results.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
@@ -170,8 +163,6 @@ impl RaftNetworkV2<Types> for Connection {
             let link = self.link(self.purpose)?;
             let time = self.append_time(&option);
             let bytes_in_flight = Arc::new(AtomicU64::new(0));
-            // `pipeline` decides when to send, for which it watches `appended`, the last index of this node's log. It
-            // calls the closure for each request.
             Ok(pipeline(input, self.parts.appended.subscribe(), move |request| {
                 let connection = self.clone();
                 let link = link.clone();

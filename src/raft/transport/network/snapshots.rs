@@ -1,13 +1,5 @@
-//! Sending a Raft snapshot to a peer that lacks entries which this node has purged.
-//!
-//! The Raft snapshot is the whole state at one index, stored as a sequence of *items* of bounded size. A *transfer*
-//! consists of these messages: `SNAPSHOT_BEGIN` with the metadata, `SNAPSHOT_ITEMS` for each batch of items, and
-//! `SNAPSHOT_END`. The sender then repeats `SNAPSHOT_PROGRESS` until the receiver has
-//! [installed](crate::repair::install) the snapshot. All messages use the link `self.purpose`, which is this node's
-//! separate link to the peer for Raft snapshots.
-//!
-//! The response to any message can end the transfer. For example, a receiver that does not need the snapshot says so in
-//! its response to `SNAPSHOT_BEGIN`.
+//! Sending a Raft snapshot to a peer that lacks entries which this node has purged. The response to any message can end
+//! the transfer.
 
 use super::connection::{Connection, rpc_error, unreachable};
 use crate::base::blocking::blocking;
@@ -27,13 +19,11 @@ use std::time::Duration;
 
 /// How long the response to one message of a Raft snapshot may take.
 pub(super) const SNAPSHOT_MESSAGE_TIME: Duration = Duration::from_secs(30);
-/// How often the receiver of a Raft snapshot is asked for its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Identifies transfers of Raft snapshots. The receiver distinguishes them by sender and this number.
+/// The receiver distinguishes transfers by sender and this number.
 static NEXT_TRANSFER: AtomicU64 = AtomicU64::new(1);
 
-/// What the receiver's response to a message means for the transfer.
 enum Transfer {
     Continues,
     /// The receiver has installed the Raft snapshot or does not need it, or it knows a higher vote.
@@ -41,8 +31,7 @@ enum Transfer {
 }
 
 impl Connection {
-    /// Send the newest Raft snapshot, and wait until the receiver has installed it. `vote` names this leader and its
-    /// term. A receiver that knows a higher vote installs nothing, and responds with that vote.
+    /// Send the newest Raft snapshot, and wait until the receiver has installed it.
     pub(super) async fn send_snapshot(&self, vote: Vote) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let no_snapshot = || unreadable(io::Error::other("there is no snapshot to send"));
         self.send_horizon().await?;
@@ -66,7 +55,6 @@ impl Connection {
         }
         let mut items = reader.peekable();
         for sequence in 0.. {
-            // The reader moves to the blocking thread, and comes back with the next items.
             let read = blocking(move || snapshot::next_items(&mut items).map(|body| (body, items)));
             let (body, rest) = read.await.map_err(unreadable)?;
             if body.is_empty() {
@@ -90,11 +78,8 @@ impl Connection {
         }
     }
 
-    /// Tell a *witness* that it is one, so that it does not fetch all file data along with the Raft snapshot. The
-    /// snapshot itself may not say so, because it may be from before the witness was added.
-    ///
-    /// A witness keeps the data of files (the *bodies* of entries) only until enough other nodes have it. The message
-    /// contains the *horizon*: the index up to which a witness needs no bodies.
+    /// Tell a witness that it is one, so that it does not fetch all bodies along with the Raft snapshot. The snapshot
+    /// itself may be from before the witness was added.
     async fn send_horizon(&self) -> Rpc<()> {
         let state = self.parts.published.state();
         if !state.is_witness(self.node) {
@@ -109,7 +94,6 @@ impl Connection {
         self.send_in_transfer(messages::SNAPSHOT_BEGIN, &request, Bytes::new()).await
     }
 
-    /// Send one message of a Raft snapshot's transfer.
     async fn send_in_transfer<Q: Serialize>(&self, kind: u8, request: &Q, body: Bytes) -> Rpc<Transfer> {
         let response = call(&self.link(self.purpose)?, kind, request, body, SNAPSHOT_MESSAGE_TIME).await;
         let (progress, _) = response.map_err(rpc_error)?;
