@@ -1,9 +1,8 @@
 //! Counts how often the node has ended in a row without being stopped.
 //!
-//! For example, the OOM killer ends the node every few minutes, and systemd starts it again after two seconds. The node
-//! is down so briefly that `keelfs status` would never notice. So each start leaves a *mark* on disk, and an orderly
-//! stop removes the mark. A start that finds a mark therefore follows a crash. Restarts for an upgrade or a reboot are
-//! orderly, and do not count.
+//! For example, the OOM killer ends the node every few minutes, and systemd starts it again so soon that `keelfs
+//! status` would never notice. So each start leaves a *mark* on disk, and an orderly stop removes the mark. A start
+//! that finds a mark therefore follows a crash.
 //!
 //! The mark is the text `COUNT SECONDS`: the crashes in a row before the start that wrote it, and the time of that
 //! start since 1970. It is stored in the file `lock`, behind the process id. That file has its disk block already, so
@@ -18,7 +17,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 /// A node that has run for so long has recovered.
 const RECOVERY_TIME: Duration = Duration::from_secs(3600);
 const LOCK: &str = "lock";
-/// Where the mark begins in the file `lock`. The bytes before it are for the process id.
+/// The bytes before the mark are for the process id.
 const MARK_OFFSET: usize = 20;
 /// Each mark is padded with spaces to this length, so that it overwrites all of the previous mark.
 const MARK_BYTES: usize = 44;
@@ -47,20 +46,17 @@ impl Crashes {
     }
 }
 
-/// Remove the mark, because the node stops in an orderly way.
 pub(super) fn mark_stop(data: &Path) {
     write_mark(data, "");
 }
 
 /// The number of crashes in a row for a start that finds this mark. The time of the crash is not recorded, so the time
-/// between the two starts stands for how long the crashed process ran. After [`RECOVERY_TIME`], the count begins again
-/// at 1.
+/// between the two starts stands for how long the crashed process ran.
 fn count_after(mark: &str, now_seconds: u64) -> u64 {
     let Some((count, started)) = mark.trim().split_once(' ') else { return 0 };
     let Ok(count) = count.parse::<u64>() else { return 0 };
     let Ok(started) = started.parse() else { return 0 };
-    // If the wall clock was set back, `started` may lie in the future. `abs_diff` then keeps the count after a small
-    // step of the clock, and begins it again after a large step.
+    // If the wall clock was set back, `started` may lie in the future.
     let had_recovered = now_seconds.abs_diff(started) >= RECOVERY_TIME.as_secs();
     if had_recovered { 1 } else { count.saturating_add(1) }
 }

@@ -1,19 +1,15 @@
-//! Keeps a node whose state has diverged from starting again.
+//! Keeps a node whose state has diverged from starting again, by a [mark](super::reserve).
 //!
-//! The nodes regularly compare hashes of their states. A node whose hash differs from that of the majority has
-//! *diverged*, and ends. Its newest Raft snapshot may contain the wrong state too, so after a restart the node would
-//! serve that state until the next comparison. Therefore the node leaves a *mark*: a file in its data directory, which
-//! contains the reason, and makes every start fail.
+//! The node's newest Raft snapshot may contain the wrong state too, so after a restart the node would serve that state
+//! until the next comparison.
 
 use super::exit::{Exit, ExitError};
 use super::reserve::write_mark;
 use std::path::Path;
 
-/// The name of the mark in the data directory. Elsewhere, "fenced" describes a program that has lost a lock, which is
-/// unrelated.
+/// The name of the mark. It has nothing to do with fenced programs.
 const MARK: &str = "fenced";
 
-/// Mark this data directory as that of a diverged node.
 pub(super) fn mark(data: &Path, why: &str) {
     write_mark(data, MARK, why);
 }
@@ -29,7 +25,6 @@ pub(super) fn check(data: &Path) -> Result<(), ExitError> {
     Err(ExitError::new(Exit::Damaged, message(data, &why)))
 }
 
-/// The message for the operator.
 pub(super) fn message(data: &Path, why: &str) -> String {
     format!(
         "{why}. Keep {} for an analysis; while the file {MARK} is in it, \

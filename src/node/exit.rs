@@ -14,18 +14,15 @@ pub enum Exit {
     Done = 0,
     Failed = 1,
     Usage = 2,
-    /// The file does not have the expected version.
     VersionMismatch = 3,
     NotFound = 4,
     /// No majority, no response or result in time, or a lock was lost. The message names the cause.
     Unavailable = 5,
-    /// Somebody else holds the lock.
     LockBusy = 6,
     /// No node has the events that a watcher needs.
     HistoryGone = 7,
     /// Another process uses the data directory. That process may be about to end.
     InUse = 73,
-    /// The disk failed.
     StorageFailed = 74,
     /// Acknowledged data is damaged, or replicas diverged.
     Damaged = 75,
@@ -61,17 +58,14 @@ impl ExitError {
         ExitError { exit, message: message.into() }
     }
 
-    /// Exit 78: the node's setup is missing or wrong.
     pub fn setup(message: impl Into<String>) -> ExitError {
         ExitError::new(Exit::Setup, message)
     }
 
-    /// Exit 2: the arguments are invalid.
     pub fn usage(message: impl Into<String>) -> ExitError {
         ExitError::new(Exit::Usage, message)
     }
 
-    /// Exit 1.
     pub fn failed(message: impl Into<String>) -> ExitError {
         ExitError::new(Exit::Failed, message)
     }
@@ -117,7 +111,6 @@ impl From<&StorageError> for ExitError {
     }
 }
 
-/// What to do, where the error itself does not say so.
 fn advice(error: &StorageError) -> &'static str {
     match error {
         StorageError::Io { .. } if error.is_full() => {

@@ -1,8 +1,7 @@
 //! The errors that end a running node: a failed disk, a failed Raft, the end of a task that the node needs.
 //!
-//! Any part of the node reports such an error to [`Fatal`], which keeps the first one. `Node::run` waits for that
-//! error, and then calls [`exit_soon`]. After a failed write nothing more may be acknowledged, so a separate thread
-//! then ends the process within a second, even if another part of the process hangs.
+//! After a failed write nothing more may be acknowledged, so a separate thread ends the process within a second, even
+//! if another part of the process hangs.
 //!
 //! The removal of the node from its cluster is reported here too, with the code [`Exit::Done`]. It is the only reason
 //! after which the node stops in an orderly way, without [`exit_soon`].
@@ -35,14 +34,12 @@ impl Fatal {
         Fatal { reason: watch::Sender::new(None) }
     }
 
-    /// Report failed writes of the log.
     pub(super) fn watch_log(&self, log: &Log) {
         let fatal = self.clone();
         log.on_failure(Box::new(move |error| fatal.report(ExitError::from(&*error))));
     }
 
-    /// Report the end of Raft. If the cause is a state that has diverged from the majority's, also write a *mark* into
-    /// the data directory `data`: a file that makes every later start fail.
+    /// Report the end of Raft. If the state has diverged, also mark the data directory `data`.
     pub(super) fn watch_replica(&self, replica: Replica, data: PathBuf) {
         let fatal = self.clone();
         tokio::spawn(async move {
@@ -52,7 +49,6 @@ impl Fatal {
             fatal.report(match failure {
                 ReplicaFailure::Storage(error) => ExitError::from(&*error),
                 ReplicaFailure::Diverged(why) => {
-                    // Writing the mark blocks this thread, so `compute` moves the node's other tasks to another thread.
                     keelfs_raft::compute(|| diverged::mark(&data, &why));
                     ExitError::new(Exit::Damaged, diverged::message(&data, &why))
                 }
@@ -61,8 +57,7 @@ impl Fatal {
         });
     }
 
-    /// Run a task that the node needs until `stop` is cancelled. If the task ends earlier, or panics, the node must
-    /// end.
+    /// If the task ends or panics before `stop` is cancelled, the node must end.
     pub(super) async fn run_until_stopped(self, what: &str, stop: CancellationToken, task: impl Future<Output = ()>) {
         let panicked = AssertUnwindSafe(task).catch_unwind().await.is_err();
         if !stop.is_cancelled() {
@@ -86,7 +81,6 @@ impl Fatal {
         });
     }
 
-    /// Wait until there is a reason.
     pub(super) async fn reason(&self) -> ExitError {
         self.reason_that(|_| true).await
     }
@@ -96,7 +90,6 @@ impl Fatal {
         self.reason_that(is_of_storage).await
     }
 
-    /// Wait until there is a reason for which `is_wanted` holds.
     async fn reason_that(&self, is_wanted: impl Fn(&ExitError) -> bool) -> ExitError {
         let mut changes = self.reason.subscribe();
         let has_reason = |reason: &Option<ExitError>| reason.as_ref().is_some_and(&is_wanted);

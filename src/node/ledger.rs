@@ -1,10 +1,7 @@
-//! Lets every node learn which certificates are revoked. Each node keeps that knowledge in its own
-//! [ledger](keelfs_net::keys::Ledger). The task in this file adds the records of the other members to that ledger, and
-//! saves it on disk.
+//! Adds the records of the other members to this node's [ledger](keelfs_net::keys::Ledger), and saves it on disk.
 //!
 //! A revocation must reach every node, also without a majority, so the ledger is not part of the replicated state.
-//! Instead, each node asks all other members once a second for the records that it lacks. For example, a certificate is
-//! revoked at node 1 while node 3 is down. Node 3 asks the others when it starts, before it serves any client.
+//! Instead, each node asks all other members once a second for the records that it lacks.
 //!
 //! The ledger also records which certificate is used at which address, because an operator can revoke a node by its
 //! host name. That revokes all certificates recorded for the host. So a node records its certificate only when it is
@@ -26,13 +23,12 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// In a *round*, a node asks all other members once. This is how long it waits for their answers, and so how long a
-/// machine that is off delays the start of this node.
+/// How long a round waits for the members' answers, and so how long a machine that is off delays the start of this
+/// node.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// How long a round waits if no member has answered in the round before: a large ledger needs longer on a slow link.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The task that copies the ledgers of the other members.
 pub(super) struct LedgerSync {
     node: NodeId,
     keys: Keys,
@@ -65,7 +61,6 @@ impl LedgerSync {
         Ok(sync)
     }
 
-    /// Until `stop`, save the ledger and ask the other members, once a second. Save it a last time at the end.
     pub(super) async fn run(self, replica: Replica, stop: CancellationToken) {
         let failures = Repeated::default();
         let rounds = async {
@@ -73,9 +68,9 @@ impl LedgerSync {
             loop {
                 self.save(&failures).await;
                 until_next(INTERVAL).await;
-                // Each start is registered by a log entry. Once the node has applied the entry of this start, it has
-                // also applied all earlier changes of its address. Each round records the certificate again, because
-                // the certificate can be reloaded, and the address can change, while the node runs.
+                // Once the node has applied the entry of this start, it has also applied all earlier changes of its
+                // address. Each round records the certificate again, because the certificate and the address can change
+                // while the node runs.
                 let is_address_current = replica.state().node_start(self.node) == Some(&replica.node_start());
                 if is_address_current {
                     self.record_own_certificate(&replica.member_addresses());
@@ -88,19 +83,17 @@ impl LedgerSync {
         self.save(&failures).await;
     }
 
-    /// Write the ledger to disk. `failures` keeps a lasting error from being logged at every round.
     async fn save(&self, failures: &Repeated) {
         if let Err(why) = self.keys.save_ledger().await {
-            // Warnings are grouped by their kind, and here all have the same kind.
             let kind = "";
             failures.warn(kind, why);
         }
     }
 
-    /// Record which certificate is used at this node's address. That address in `members` must be current.
+    /// This node's address in `members` must be current.
     fn record_own_certificate(&self, members: &BTreeMap<NodeId, NodeAddress>) {
         if let Some(own) = members.get(&self.node) {
-            // This adds a record to the ledger in memory. If the ledger is full, the node continues without the record.
+            // If the ledger is full, the node continues without the record.
             let _ = self.keys.learn(Entry::Use { serial: self.keys.serial(), node: own.to_string() });
         }
     }
@@ -114,11 +107,10 @@ impl LedgerSync {
         join_all(asked).await.contains(&Ok(true))
     }
 
-    /// Copy the records that this node lacks from one member. Returns whether the member has answered.
+    /// Returns whether the member has answered.
     async fn fetch_from(&self, node: NodeId, name: NodeAddress, deadline: Instant) -> bool {
-        // While the name has no known address, `looked_up` waits for a DNS lookup. If the round times out first, the
-        // result of that lookup is lost. So `address` first starts a lookup in the background, whose result a later
-        // round can use.
+        // If the round times out during `looked_up`, the result of that DNS lookup is lost. So `address` first starts a
+        // lookup in the background, whose result a later round can use.
         let known = self.resolver.address(&name);
         let Some(address) = self.resolver.looked_up(&name).await.or(known) else { return false };
 

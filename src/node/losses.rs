@@ -1,7 +1,5 @@
-//! Prints a warning on each node when a mount with write-behind has lost changes.
-//!
-//! Such a mount confirms changes before the cluster has them, so they are lost if its machine fails. The mount's own
-//! messages may then be gone too. But the state records each such loss, and this task reports the new records.
+//! Prints a warning on each node when a mount with write-behind has lost changes. The mount's own messages may be gone
+//! with its machine, but the state records each such loss.
 
 use keelfs_fs::Loss;
 use keelfs_monitor::health::LossReport;

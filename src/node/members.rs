@@ -1,13 +1,7 @@
-//! The background tasks that concern the membership:
+//! The background tasks that concern the membership.
 //!
-//! * [`register_start`]: each node has its start recorded in the state.
-//! * `keep_identity`: each node copies the membership to its data directory, and ends if the members reject it.
-//! * [`maintain_membership`]: the leader completes changes of the membership, and records in the state how far the log
-//!   of each node reaches.
-//!
-//! The starts and the ends of the logs are recorded so that the cluster recognises a stale data directory. For example,
-//! the cluster has recorded that node 2 holds entry 900. If node 2 then starts from an old copy that ends at entry 500,
-//! it has forgotten entries that it acknowledged, and the other members reject it.
+//! They have the state record each node's start, and how far its log reaches, so that the admission recognises a stale
+//! data directory.
 
 use super::exit::{Exit, ExitError};
 use super::fatal::Fatal;
@@ -28,20 +22,15 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// How often a node checks its registration and membership.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The time limit of one proposal to register a start.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the leader records how far the logs reach.
 ///
-/// The records do not reveal a stale copy that is newer than the last record. For example, the record says that node 2
-/// holds entry 900, node 2 acknowledges entry 950, and then starts from a copy that ends at entry 920. Only the node
-/// that led when the copy was made can recognise that copy, because it has received the acknowledgements itself.
+/// The records do not reveal a stale copy that is newer than the last record. Only the node that led when the copy was
+/// made can recognise that copy, because it has received the acknowledgements itself.
 const RECORD_INTERVAL: Duration = Duration::from_secs(5);
-/// The time limit of one proposal to record how far the logs reach.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time limit for the status of the peers.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Register this start with the cluster, and check regularly whether this process may continue, until `stop`.
@@ -49,8 +38,7 @@ pub async fn register_start(server: Server, replica: Replica, stop: Cancellation
     let node = replica.id();
     let start = replica.node_start();
     loop {
-        // If this node was removed, or a copy of it has started elsewhere, `examine_itself` marks this process as
-        // rejected. `keep_identity` waits for such a rejection, and ends the process.
+        // If this rejects the process, `keep_identity` ends it.
         replica.examine_itself();
         let is_registered = replica.state().node_start(node) == Some(&start);
         if !is_registered {
@@ -74,7 +62,6 @@ pub(super) async fn keep_identity(
     fatal: Fatal,
     stop: CancellationToken,
 ) {
-    // Here and below, `compute` wraps calls that write to the disk, so that the node's other tasks continue meanwhile.
     tokio::select! {
         never = maintain_directory(&replica, &mut directory) => match never {},
         rejection = replica.admission().rejected() => compute(|| handle_rejection(rejection, directory, &fatal)),
@@ -82,8 +69,6 @@ pub(super) async fn keep_identity(
     }
 }
 
-/// Keep three things in the data directory up to date: the list of members, the file that marks a witness, and the file
-/// that reserves space for a start on a full disk.
 async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) -> ! {
     let mut last_members = BTreeMap::new();
     loop {
@@ -107,12 +92,8 @@ async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) ->
     }
 }
 
-/// Write the members to the data directory. `last_members` is the membership that this task saw before, if any.
-///
-/// This node's own address needs care. The founding members may know each other by different addresses, so the
-/// membership may list this node under another address than its data directory does. Such a difference is no move, and
-/// `record_members` leaves the node's own address alone. The node was moved only if its address in the membership has
-/// changed since `last_members`, and then `record_move` writes the new address.
+/// `last_members` is the membership that this task saw before, if any. The node was moved only if its address has
+/// changed since then (see [`DataDirectory::record_members`]).
 fn record_membership(
     directory: &mut DataDirectory,
     last_members: &BTreeMap<NodeId, NodeAddress>,
@@ -127,14 +108,8 @@ fn record_membership(
     compute(|| directory.record_members(members))
 }
 
-/// End the node. A rejection has one of three causes:
-///
-/// * `keelfs recover` has replaced the cluster, which is then *superseded*.
-/// * The data directory is stale.
-/// * The node was removed.
-///
-/// A superseded cluster and a removal are also noted in the data directory, so that the node cannot start again. A
-/// stale directory gets no note: the members check it against their records at each start.
+/// End the node. A superseded cluster and a removal are also noted in the data directory, so that the node cannot start
+/// again. A stale directory gets no note: the members check it against their records at each start.
 fn handle_rejection(rejection: Rejection, mut directory: DataDirectory, fatal: &Fatal) {
     if rejection.is_superseded() {
         return fatal.report(superseded::mark(&directory.path, &rejection.why));
@@ -159,7 +134,6 @@ pub async fn maintain_membership(replica: Replica, own: Identity, stop: Cancella
     tokio::join!(lead(&replica, &own, &stop), stop.run_until_cancelled(replica.tend_witnesses()));
 }
 
-/// While this node leads, complete membership changes, raise the format of the state and record the ends of the logs.
 async fn lead(replica: &Replica, own: &Identity, stop: &CancellationToken) {
     let mut log_ends = LogEndRecorder { last_attempt: Instant::now(), last_record: LogIndex(0) };
     while stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
@@ -167,7 +141,6 @@ async fn lead(replica: &Replica, own: &Identity, stop: &CancellationToken) {
         if replica.cluster_time().is_none() {
             continue;
         }
-        // Make the next step of a change of the membership, if one is due.
         match stop.run_until_cancelled(replica.tend_members()).await {
             Some(Err(MemberError::Failed(TryError::NotLeader { .. }))) | Some(Ok(_)) => {}
             Some(Err(e)) => tracing::warn!("cannot change the membership: {e}"),
@@ -180,7 +153,6 @@ async fn lead(replica: &Replica, own: &Identity, stop: &CancellationToken) {
     }
 }
 
-/// Lets the leader record, in the state, how far the log of each node reaches.
 struct LogEndRecorder {
     last_attempt: Instant,
     /// The index that the last record has in the log, or 0 before the first record. A proposal does not return its
@@ -191,8 +163,8 @@ struct LogEndRecorder {
 
 impl LogEndRecorder {
     async fn record_if_due(&mut self, replica: &Replica, own: &Identity) {
-        // A record is a log entry too, and so makes all logs longer. If nothing else has followed the last record, do
-        // not add another, or an idle cluster would write records for ever.
+        // A record is a log entry too. If nothing else has followed the last record, do not add another, or an idle
+        // cluster would write records for ever.
         let is_idle = replica.state().applied() == self.last_record;
         if self.last_attempt.elapsed() < RECORD_INTERVAL || is_idle {
             return;
@@ -213,8 +185,8 @@ impl LogEndRecorder {
     }
 }
 
-/// Ask each node for the end of its log, here the last entry that the node *holds*: it has applied the entry, and has
-/// it on disk. Returns the ends that exceed what the state has recorded.
+/// Ask each node for the last entry that it [holds](Replica::holds). Returns the ends that exceed what the state has
+/// recorded.
 async fn advanced_log_ends(replica: &Replica, identity: &Identity) -> Vec<NodeHolds> {
     let own = NodeHolds { node: replica.id(), run: replica.node_start().run, upto: replica.holds() };
     let peers = ask_peers(identity, &replica.members()).await;

@@ -1,9 +1,9 @@
 //! Memory limits. A node holds the names and attributes of all files in memory, so it fails when the tree outgrows its
 //! memory.
 //!
-//! The node helps the operator in two ways. [`watch`] logs a warning when the memory in use approaches a limit. And if
-//! an allocation fails, [`Allocator`] prints how much memory the node needs. Often only the warning appears, because by
-//! default Linux lets allocations succeed, and kills the process later.
+//! [`watch`] logs a warning when the memory in use approaches a limit. If an allocation fails, [`Allocator`] prints how
+//! much memory the node needs. Often only the warning appears, because by default Linux lets allocations succeed, and
+//! kills the process later.
 
 use keelfs_base::proc;
 use keelfs_base::text::size;
@@ -28,15 +28,14 @@ const BASE_BYTES: u64 = 400 << 20;
 const SNAPSHOT_TIMES: u64 = 10;
 const MIB: u64 = 1 << 20;
 
-/// An estimate of the bytes that this node needs, for the message about a failed allocation. It is 0 before the first
-/// estimate, and in processes that are not nodes; the message then omits it.
+/// An estimate of the bytes that this node needs. It is 0 before the first estimate, and in processes that are not
+/// nodes.
 static NEEDED: AtomicU64 = AtomicU64::new(0);
 
 /// The system's allocator. Reports a failed allocation on standard error; the program then aborts.
 pub struct Allocator;
 
 impl Allocator {
-    /// Returns `memory`. If the allocation has failed, the first such call also says why on standard error.
     fn checked(memory: *mut u8, bytes: usize) -> *mut u8 {
         static EXPLAINED: AtomicBool = AtomicBool::new(false);
         if !memory.is_null() {
@@ -48,7 +47,6 @@ impl Allocator {
             let mut line = [0; 600];
             let mut rest = &mut line[..];
             let _ = write!(rest, "{}", FailedAllocation { bytes: bytes as u64, needed: NEEDED.load(Relaxed) });
-            // Writing has advanced `rest` to the unused end of the buffer.
             let unused = rest.len();
             let _ = std::io::stderr().write_all(&line[..line.len() - unused]);
         }
@@ -75,10 +73,8 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// An allocation that has failed.
 struct FailedAllocation {
     bytes: u64,
-    /// The value of [`NEEDED`].
     needed: u64,
 }
 
@@ -105,7 +101,6 @@ pub fn expect(snapshot_bytes: u64) {
     NEEDED.store(BASE_BYTES + SNAPSHOT_TIMES * snapshot_bytes, Relaxed);
 }
 
-/// The memory that a node with this state needs.
 fn needed(state: &State) -> u64 {
     let inodes = match state.answer(&Query::Usage) {
         Ok(Answer::Usage(usage)) => usage.inodes,
@@ -124,7 +119,6 @@ pub async fn watch(replica: Replica, stop: CancellationToken) {
         let tightest = limits().into_iter().max_by_key(percent_used);
         let was_close = is_close;
         is_close = tightest.as_ref().is_some_and(|limit| limit.is_close(was_close));
-        // Warn once when the limit comes close, and not at every check while it stays close.
         if let Some(limit) = tightest
             && is_close
             && !was_close
@@ -151,7 +145,6 @@ pub struct Limit {
 }
 
 impl Limit {
-    /// Whether the use is close to the limit. It becomes close at 90 %, and stays close until it falls below 80 %.
     /// `was_close` is the result of the previous check.
     pub fn is_close(&self, was_close: bool) -> bool {
         let tenths = if was_close { 8 } else { 9 };
@@ -164,7 +157,7 @@ fn limits() -> Vec<Limit> {
     [address_space(&status), control_group(&status), machine()].into_iter().flatten().collect()
 }
 
-/// The limit of the address space. `status` is the text of `/proc/self/status`.
+/// `status` is the text of `/proc/self/status`.
 fn address_space(status: &str) -> Option<Limit> {
     let bytes = getrlimit(Resource::As).current?;
     Some(Limit { what: "address space, `ulimit -v`", used: field_bytes(status, "VmSize:")?, bytes })
@@ -178,8 +171,7 @@ pub fn machine() -> Option<Limit> {
     Some(Limit { what: "the whole machine", used: bytes.saturating_sub(available), bytes })
 }
 
-/// The limit of the control group, which systemd sets. Without a limit, `memory.max` holds the word `max`, which gives
-/// `None`. Only the resident memory of this process counts as used; `status` is the text of `/proc/self/status`.
+/// Without a limit, `memory.max` holds the word `max`, which gives `None`.
 fn control_group(status: &str) -> Option<Limit> {
     let path = keelfs_base::cgroup::of(std::process::id())?;
     let bytes = read_to_string(format!("/sys/fs/cgroup{path}/memory.max")).ok()?.trim().parse().ok()?;

@@ -4,13 +4,11 @@
 //!
 //! 1. [`Claim::new`] reads the node's identity, locks the data directory, and binds the ports. So a second node with
 //!    the same directory or port fails before it changes the log.
-//! 2. [`Claim::start`] increments the *incarnation*, the number of starts that the data directory stores. It opens
-//!    the *ledger*, which says which certificates are revoked, and then the log.
-//! 3. Raft and the listener start. Raft votes only after the node's *admission*, in which the other members check that
-//!    the data directory is neither emptied nor an old copy.
+//! 2. [`Claim::start`] increments the incarnation. It opens the ledger, and then the log.
+//! 3. Raft and the listener start.
 //! 4. In a new cluster, the node with the lowest id *founds* the cluster: it writes the first membership to the log.
-//! 5. The background tasks start. So do the *front ends*, which are clients of the node in its own process: the status
-//!    page, and the gateway for *cs733*, a text protocol to read and write files.
+//! 5. The background tasks start. So do the front ends in the node's own process: the status page, and the gateway for
+//!    cs733.
 //!
 //! A stop has the opposite order. The front ends stop first, because the end of their sessions is a log entry. Raft
 //! stops next. The listener stops last, because Raft needs it until then.
@@ -76,7 +74,6 @@ use uuid::Uuid;
 /// The limit of open files below which a node warns. It suffices for 5,000 clients, half of the most that a node
 /// accepts.
 pub const OPEN_FILES_WANTED: u64 = 20_000;
-/// The warning for a node that has a certificate, and opens the cs733 protocol to everybody.
 const CS733_WARNING: &str = "the cs733 protocol checks neither certificates nor permissions: with --insecure-no-tls, \
                              whoever reaches its port can read and change all files in the top directory";
 /// The time limit of each step of a shutdown.
@@ -92,16 +89,12 @@ pub struct Claim {
     listener: TcpListener,
     cs733: Option<TcpListener>,
     metrics: Option<keelfs_monitor::Server>,
-    /// When the node defragments files.
     rewriting: Rewriting,
-    /// Becomes the token of the same name in [`Node`].
     stop_front_ends: CancellationToken,
 }
 
-/// A running node.
 pub struct Node {
     status: Arc<dyn Fn() -> NodeStatus + Send + Sync>,
-    /// How this node presents itself to others.
     own: Identity,
     server: Server,
     replica: Replica,
@@ -118,8 +111,7 @@ pub struct Node {
 }
 
 impl Claim {
-    /// Lock the directory and bind the ports. This detects invalid options, and other processes that use the same
-    /// directory or ports. Must be called within a tokio runtime.
+    /// Lock the directory and bind the ports. Must be called within a tokio runtime.
     pub async fn new(options: NodeOptions) -> Result<Claim, ExitError> {
         let mut directory = DataDirectory::open(&options.data)?;
         directory.check_member()?;
@@ -147,7 +139,6 @@ impl Claim {
         Ok(Claim { directory, options, lock, address, listener, cs733, metrics, rewriting, stop_front_ends })
     }
 
-    /// Sets when the node defragments files while it leads.
     pub fn with_rewriting(self, rewriting: Rewriting) -> Claim {
         Claim { rewriting, ..self }
     }
@@ -189,7 +180,6 @@ impl Claim {
         let (log, own) = open_log_of_start(&directory, options.keys.clone(), incarnation).await?;
         let fatal = Fatal::new();
         fatal.watch_log(&log);
-        // A log whose entries were all purged does not count as empty.
         let is_log_empty = log.state().last.is_none() && log.state().last_purged.is_none();
         let storage = Arc::new(StorageWatch::new(directory.clone(), log.clone()));
         let checked_storage = storage.clone();
@@ -263,8 +253,7 @@ impl Node {
         if let Some(ledger) = ledger {
             self.spawn_essential("the ledger task", stop, ledger.run(self.replica.clone(), stop.clone()));
         }
-        // The cluster may change the node's address. The node then listens at the new address too, unless the operator
-        // has said where to listen.
+        // The cluster may change the node's address.
         if options.listen.is_none() {
             let new_addresses = moved::AddressWatcher {
                 replica: self.replica.clone(),
@@ -285,7 +274,6 @@ impl Node {
         is_log_empty: bool,
         cs733: Option<Port>,
     ) -> Result<(), ExitError> {
-        // `bootstrapped` is false only on the node that is to found the cluster, and only until it has done so.
         if !directory.bootstrapped {
             bootstrap(directory, &self.replica, &self.own, is_log_empty).await?;
         }
@@ -307,8 +295,8 @@ impl Node {
         Ok(())
     }
 
-    /// Serve the metrics and the status page, if there is an `http_server`. They also answer while the node waits for
-    /// its cluster. Changes of the leader are counted in any case, because clients can ask for the metrics too.
+    /// The metrics and the status page also answer while the node waits for its cluster. Changes of the leader are
+    /// counted even without an `http_server`, because clients can ask for the metrics too.
     fn start_monitor(
         &mut self,
         metrics: NodeMetrics,
@@ -325,7 +313,6 @@ impl Node {
         }
     }
 
-    /// Start the task that defragments files while this node leads.
     fn start_rewriter(&self, mode: Rewriting) {
         let replica = self.replica.clone();
         let stop = self.stop_front_ends.clone();
@@ -401,7 +388,7 @@ impl Node {
         error
     }
 
-    /// If this node leads, transfer leadership now. Otherwise the others would wait for an election timeout.
+    /// Without a transfer, the others would wait for an election timeout.
     async fn transfer_leadership(&self) {
         if *self.replica.leader().borrow() != Some(self.replica.id()) {
             return;
@@ -419,9 +406,8 @@ impl Node {
     /// Stop the node in an orderly way. Each step has a time limit. The log stays open, and may be written, until the
     /// runtime ends.
     pub async fn stop(&mut self) {
-        // Wait until mounts with write-behind have sent their queued changes. The wait skips a mount that has been
-        // silent for too long, as measured by the times of log entries. In an idle cluster, only the expiry task writes
-        // entries. So the wait must come before `stop_front_ends` stops that task.
+        // The wait skips a mount that has been silent for too long, as measured by the times of log entries. In an idle
+        // cluster, only the expiry task writes entries. So the wait must come before `stop_front_ends` stops that task.
         self.server.drain_delegations(std::time::Instant::now() + STEP_TIMEOUT).await;
         self.stop_front_ends.cancel();
         step("ending the sessions", join_all(self.proxies.iter().map(Proxy::close))).await;
@@ -436,7 +422,6 @@ impl Node {
     }
 }
 
-/// Run one step of a shutdown. After its time limit, the shutdown continues without it.
 async fn step<T>(what: &str, work: impl Future<Output = T>) {
     if timeout(STEP_TIMEOUT, work).await.is_err() {
         tracing::warn!("{what} takes more than {STEP_TIMEOUT:?}: continuing without it");
@@ -474,30 +459,27 @@ pub fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
     }
 }
 
-/// Open the log. Also returns the identity with which this start asks the other members for admission. That identity
-/// includes the end of the log, by which the members recognise a stale data directory.
+/// Also returns the identity with which this start asks the other members for admission.
 async fn open_log_of_start(
     directory: &DataDirectory,
     keys: Option<Keys>,
     incarnation: u64,
 ) -> Result<(Log, Identity), ExitError> {
     let (run, opening_run) = Uuid::new_v4().as_u64_pair();
-    // If entries are damaged, opening the log fetches them from peers. A connection to a peer needs an identity, but
-    // the end of the log is not known yet. So the opening uses a provisional identity, whose `log_end` is `u64::MAX`.
-    // Peers skip the check of the log's end for that value. They check the final identity later, and can tell the two
-    // identities apart by their random `run`.
+    // If entries are damaged, opening the log fetches them from peers, before the end of the log is known. So the
+    // opening uses a provisional identity, for whose `log_end` peers skip their check. They check the final identity
+    // later, and can tell the two identities apart by their random `run`.
     let opening = Start { instance: directory.instance, incarnation, run: opening_run, log_end: u64::MAX };
     let own = Identity { cluster: directory.cluster, node: Some(directory.node), start: opening, keys };
     let log = open_log(directory, own.clone()).await?;
 
     let log_end = log.highest_index();
-    // Raft loads its snapshot next. The size of that snapshot gives a first estimate of the memory that the node needs.
     memory::expect(log.snapshot_bytes());
     let start = Start { run, log_end, ..opening };
     Ok((log, Identity { start, ..own }))
 }
 
-/// Open the log. Damaged entries that no Raft snapshot covers are fetched from the other nodes.
+/// Damaged entries that no Raft snapshot covers are fetched from the other nodes.
 async fn open_log(directory: &DataDirectory, own: Identity) -> Result<Log, ExitError> {
     let path = directory.log();
     let members = directory.members.clone();
@@ -508,7 +490,7 @@ async fn open_log(directory: &DataDirectory, own: Identity) -> Result<Log, ExitE
     }
 }
 
-/// An error of Raft's start. If a storage error caused it, the exit code is that of the storage error.
+/// If a storage error caused this error, the exit code is that of the storage error.
 fn with_exit_code(error: &anyhow::Error, what: &str) -> ExitError {
     match error.chain().find_map(storage_error) {
         Some(storage) => ExitError::from(storage),
@@ -516,14 +498,12 @@ fn with_exit_code(error: &anyhow::Error, what: &str) -> ExitError {
     }
 }
 
-/// The storage error that this error is, or that it wraps as an IO error.
 fn storage_error<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e keelfs_log::StorageError> {
     let inner = error.downcast_ref::<std::io::Error>().and_then(|io| io.get_ref());
     error.downcast_ref().or_else(|| inner?.downcast_ref())
 }
 
-/// Found the cluster, unless the log shows that this is done, and record the founding in the data directory. Only the
-/// node with the lowest id in a new cluster calls this.
+/// Found the cluster, unless the log shows that this is done, and record the founding in the data directory.
 async fn bootstrap(
     directory: &mut DataDirectory,
     replica: &Replica,
@@ -539,8 +519,7 @@ async fn bootstrap(
         }
         tracing::info!("founded cluster {} with {} members", directory.cluster, directory.members.len());
     }
-    // Either this start has just founded the cluster, or the log had entries already. In the second case, an earlier
-    // start founded the cluster, and stopped before it recorded that.
+    // If the log had entries already, an earlier start founded the cluster, and stopped before it recorded that.
     directory.mark_bootstrapped()
 }
 
@@ -563,7 +542,6 @@ async fn check_not_founded(directory: &DataDirectory, own: &Identity) -> Result<
     }
 }
 
-/// A function that returns the node's current status.
 fn status_of(
     directory: &DataDirectory,
     options: &NodeOptions,

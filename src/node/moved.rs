@@ -1,11 +1,10 @@
 //! What a node does when the cluster changes its address (`keelfs member move`).
 //!
-//! If the node is running, [`AddressWatcher`] sees the change in the membership, and listens at the new address as
-//! well. The node keeps the old address until its next start, because mounts may still use it.
+//! A running node listens at the new address as well. It keeps the old address until its next start, because mounts may
+//! still use it.
 //!
 //! If the node is down, its data directory keeps the old address, and its log lacks the change. Usually its machine no
-//! longer has that address, so the next start cannot listen there. The starting node then asks the other members for
-//! its new address, with [`new_address`].
+//! longer has that address, so the next start cannot listen there, and asks the other members for the new one.
 
 use super::identity::DataDirectory;
 use futures_util::future::join_all;
@@ -21,9 +20,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// How often a running node compares its address with the membership.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the other members may take to report a node's address.
 const ASK_TIME: Duration = Duration::from_secs(2);
 
 /// The address that other members have for this node, if it is not the one in its data directory.
@@ -50,7 +47,6 @@ pub struct AddressWatcher {
     /// Where the node listens already.
     pub listening: Vec<SocketAddr>,
     pub users: Users,
-    /// Whether other machines may connect to this node.
     pub allows_other_machines: bool,
 }
 
@@ -75,11 +71,9 @@ impl AddressWatcher {
                     tracing::info!("the others know this node as {node_address}, and it cannot listen there: {why}");
                     reported = Some(node_address);
                 }
-                // The failure for this address is logged already.
                 Err(_) => {}
             }
         }
-        // `stop` ends the servers too. Wait for them.
         while servers.join_next().await.is_some() {}
     }
 

@@ -18,12 +18,11 @@ const SOCKET: &str = "NOTIFY_SOCKET";
 /// How long a service manager that reads nothing may delay the node.
 const SEND_TIME: Duration = Duration::from_secs(1);
 
-/// Whether a service manager waits for messages.
 pub fn is_wanted() -> bool {
     std::env::var_os(SOCKET).is_some()
 }
 
-/// Says that the service can be used, after its start or after a reload. The empty status clears an earlier one.
+/// The empty status clears an earlier one.
 pub fn ready() {
     send("READY=1\nSTATUS=");
 }
@@ -60,7 +59,6 @@ fn send(message: &str) {
     }
 }
 
-/// The socket is a path, or an abstract name that begins with `@`.
 fn address(socket: &OsStr) -> io::Result<SocketAddr> {
     match socket.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name),

@@ -11,7 +11,6 @@ pub struct NodeOptions {
     pub data: PathBuf,
     /// Where to listen. `None`: at the node's own address in the membership.
     pub listen: Option<SocketAddr>,
-    /// Serve the cs733 text protocol here.
     pub cs733_listen: Option<SocketAddr>,
     /// Where the tree is mounted beside this node; shown in its status.
     pub mounts: Vec<PathBuf>,
@@ -22,7 +21,6 @@ pub struct NodeOptions {
     pub insecure_no_tls: bool,
     /// How fast the scrub reads; 0 disables it.
     pub scrub_bytes_per_second: u64,
-    /// Serve metrics here.
     pub metrics: Option<keelfs_monitor::Options>,
 }
 

@@ -1,8 +1,4 @@
 //! Binds the TCP ports of a node that starts, and refuses addresses that would expose it without encryption.
-//!
-//! A node listens at its own address in the membership, unless the operator has given another. If the node was
-//! [moved] while it was down, its machine may no longer have the recorded address. Then the node asks the
-//! other members for the new address.
 
 use super::exit::ExitError;
 use super::identity::DataDirectory;
@@ -35,8 +31,8 @@ fn unencrypted(address: SocketAddr, advice: &str) -> ExitError {
     ))
 }
 
-/// Listen at the address of the node. If this fails, the cluster may have changed that address while the node was down.
-/// Then ask the other members for the new address, listen there, and record it.
+/// Listen at the address of the node. If this fails, the node may have been [moved] while it was down. Then ask the
+/// other members for the new address, listen there, and record it.
 pub(super) async fn listen(
     directory: &mut DataDirectory,
     options: &NodeOptions,
@@ -44,7 +40,6 @@ pub(super) async fn listen(
     let address = listen_address(directory, options)?;
     let bind_error = match bind_for_peers(address, directory, options).await {
         Ok(listener) => return Ok((address, listener)),
-        // The operator has chosen this address, so no other one is tried.
         Err(error) if options.listen.is_some() => return Err(error),
         Err(error) => error,
     };

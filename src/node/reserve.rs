@@ -1,19 +1,17 @@
 //! The disk space that a data directory holds in reserve, and the marks that may need that space.
 //!
-//! A node whose state has diverged, or whose cluster was replaced by `keelfs recover`, must not start again. So it
-//! leaves a *mark*: a file whose existence makes every start fail. The node must be able to write the mark on a full
-//! disk too. The same holds for the file `incarnation`, which each start rewrites. So the node keeps the *reserve*, a
-//! file that it deletes to make room. A background task creates the reserve again as soon as there is space.
+//! A *mark* is a file whose existence makes every start fail. The node must be able to write a mark on a full disk too.
+//! The same holds for the file `incarnation`, which each start rewrites. So the node keeps the *reserve*, a file that
+//! it deletes to make room. A background task creates the reserve again as soon as there is space.
 
 use keelfs_log::is_full;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// The name of the reserve in the data directory.
 const RESERVE: &str = "reserve";
-/// The size of the file `reserve`. Deleting it must make room for a new file, and XFS creates a file only if there is
-/// space for the worst case (`XFS_CREATE_SPACE_RES`), about 200 KiB.
+/// Deleting the reserve must make room for a new file, and XFS creates a file only if there is space for the worst case
+/// (`XFS_CREATE_SPACE_RES`), about 200 KiB.
 const RESERVE_BYTES: u64 = 1 << 20;
 /// How often a write is tried on a full disk. One retry is not enough, because the background task may take the freed
 /// space for a new reserve before the retry.
@@ -25,7 +23,6 @@ pub(super) fn fill_reserve(data: &Path) {
     if has_reserve(data) {
         return;
     }
-    // In a debug build, this reports a caller that would block the thread of the tasks.
     keelfs_base::telemetry::stalls::before_disk();
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(&reserve);
     let filled = file.and_then(|mut file| {
@@ -43,8 +40,8 @@ pub(super) fn has_reserve(data: &Path) -> bool {
     data.join(RESERVE).metadata().is_ok_and(|metadata| metadata.len() >= RESERVE_BYTES)
 }
 
-/// Create the mark `name`, with the reason `why` as its content. A crash may leave the file empty, which does no harm:
-/// an empty mark makes a start fail too. A failure to write is only logged, because the node ends in any case.
+/// Create the mark `name`, with the reason `why` as its content. A failure to write is only logged, because the node
+/// ends in any case.
 pub(super) fn write_mark(data: &Path, name: &str, why: &str) {
     let path = data.join(name);
     let write = || {
@@ -59,18 +56,16 @@ pub(super) fn write_mark(data: &Path, name: &str, why: &str) {
     }
 }
 
-/// Delete the reserve, to free its space. Fails if there is no reserve.
+/// Fails if there is no reserve.
 pub(super) fn release_reserve(data: &Path) -> std::io::Result<()> {
     std::fs::remove_file(data.join(RESERVE))?;
     keelfs_base::durable::sync_name(&data.join(RESERVE))
 }
 
-/// Call `write` up to [`TRIES`] times while it finds the disk full, and delete the reserve before each retry.
 fn with_reserve(data: &Path, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     for _ in 1..TRIES {
         match write() {
-            // Deleting fails if there is no reserve at this moment. That failure does not end the tries, because the
-            // background task may create a new reserve meanwhile.
+            // A failure does not end the tries, because the background task may create a new reserve meanwhile.
             Err(e) if is_full(&e) => _ = release_reserve(data),
             done => return done,
         }

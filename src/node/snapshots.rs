@@ -1,7 +1,4 @@
-//! The leader takes the scheduled snapshots of the tree.
-//!
-//! The state machine has no clock. So the leader checks four times a second, and proposes a snapshot for each schedule
-//! that is due.
+//! The leader takes the scheduled snapshots of the tree, because the state machine has no clock.
 
 use bytes::Bytes;
 use keelfs_fs::{ClusterTime, Command, Name, Request, SnapshotCommand, Verdict};
@@ -12,7 +9,6 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long the leader waits for the result of a proposal.
 const PROPOSAL_TIME: Duration = Duration::from_secs(60);
 /// The last second that has a year of four digits.
 const LAST_TIME: Duration = Duration::from_secs(253_402_300_799);
@@ -22,7 +18,6 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     let work = async {
         loop {
             until_next(POLL_INTERVAL).await;
-            // Schedules use the cluster time, a clock that only the leader advances. `None`: this node does not lead.
             if let Some(now) = replica.cluster_time() {
                 run_due_schedules(&replica, now).await;
             }
@@ -31,13 +26,12 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     stop.run_until_cancelled(work).await;
 }
 
-/// Propose a snapshot for each schedule that is due at the cluster time `now`. The wall clock only names the snapshot.
+/// Schedules follow the cluster time. The wall clock only names the snapshot.
 async fn run_due_schedules(replica: &Replica, now: ClusterTime) {
     let schedules = replica.state().due_schedules(now);
     for schedule in schedules {
         if let Some(name) = name_at(&schedule, SystemTime::now()) {
-            // The verdict says whether memory and disks have room for the snapshot. This one is a placeholder:
-            // `Replica::propose` computes the real verdict before it appends the entry.
+            // A placeholder: `Replica::propose` computes the real verdict.
             let verdict = Verdict::default();
             propose(replica, SnapshotCommand::RunSchedule { schedule, name, verdict }).await;
         }

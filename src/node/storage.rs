@@ -81,7 +81,6 @@ fn find_fault(directory: &DataDirectory, log: &Log) -> Result<(), StorageFault> 
     check_writable(directory).map_err(StorageFault::Unusable)
 }
 
-/// Fails if the node could not create a file in the data directory, or in the directory of the log.
 fn check_writable(directory: &DataDirectory) -> Result<(), String> {
     for path in [directory.path.clone(), directory.log()] {
         let cannot_write = |why| format!("cannot write in {}: {}", path.display(), plain(&why));
@@ -94,7 +93,6 @@ fn check_writable(directory: &DataDirectory) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the disk has no free inode, although it has space. See [`FULL_BYTES`].
 fn lacks_only_inodes(disk: &StatVfs) -> bool {
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
     lacks_inodes(disk) && free_bytes >= FULL_BYTES

@@ -1,16 +1,14 @@
 //! Keeps a node from starting again after it has learnt that its cluster was replaced.
 //!
 //! `keelfs recover` makes a new cluster from one node after the majority was lost. If the lost nodes return after all,
-//! they still have the tree as it was before the recovery. A majority of them could serve that outdated tree whenever
-//! the new cluster is out of reach. So an old node that has once met the new cluster ends, and leaves a *mark*: a file
-//! in its data directory, which contains the reason, and makes every start fail.
+//! a majority of them could serve the outdated tree whenever the new cluster is out of reach. So an old node that has
+//! once met the new cluster ends, and leaves a [mark](super::reserve).
 
 use super::exit::{Exit, ExitError};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// The name of the mark in the data directory.
 const SUPERSEDED: &str = "superseded";
 
 /// Mark this data directory, and return the error with which the node ends.

@@ -1,13 +1,11 @@
-//! An empty file in the data directory says that its node is a *witness*: a node that votes, but does not keep the
-//! contents of files. Subcommands that inspect the directory can then recognise a witness without asking the cluster,
-//! and even if the log is damaged.
+//! An empty file in the data directory says that its node is a witness. Subcommands can then recognise a witness
+//! without asking the cluster, and even if the log is damaged.
 
 use std::io;
 use std::path::Path;
 
 const FILE: &str = "witness";
 
-/// Whether `data` is the data directory of a witness.
 pub fn is_marked(data: &Path) -> bool {
     data.join(FILE).exists()
 }

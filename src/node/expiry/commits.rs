@@ -1,17 +1,14 @@
 //! When entries were committed, as this node has seen it on its own monotonic clock.
 //!
-//! A client keeps its session by renewing it before a deadline. Deadlines are in *cluster time*, which the leader
-//! stamps on each command. A client can renew only while the cluster commits entries. So a passed deadline is not
-//! enough to end a session: the commits must also have been *steady* for long enough, by default [`ALL_RENEWED_TIME`].
+//! A client can renew its session only while the cluster commits entries. So a passed deadline is not enough to end a
+//! session: the commits must also have been *steady* for long enough, by default [`ALL_RENEWED_TIME`].
 //!
 //! Two events interrupt the steady commits. Both can make the deadlines of all sessions pass:
 //!
 //! * A *break* is a time of at least [`COMMIT_BREAK_TIME`] without a commit. For example, the network is cut for a
-//!   minute, and afterwards the same node leads again. Its cluster time has continued during that minute. This node
-//!   recognizes a break by the lack of commits.
-//! * A *downtime* is a time in which no cluster ran. For example, the power fails for an hour. The first leader
-//!   afterwards adds that hour to the cluster time (`raft::members::downtime`). This node may have just started, so it
-//!   recognizes a downtime by the jump of the cluster time.
+//!   minute, and afterwards the same node leads again. Its cluster time has continued during that minute.
+//! * After a downtime, the first leader adds that time to the cluster time (`raft::members::downtime`). This node may
+//!   have just started, so it recognizes a downtime by the jump of the cluster time.
 //!
 //! After a break, the commits count as steady again at once. After a downtime, they do so when [`GRACE`] has passed.
 
@@ -28,7 +25,6 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// client the full lifetime of a session to return.
 const GRACE: Duration = Duration::from_nanos(SESSION_TTL_NS).saturating_sub(ALL_RENEWED_TIME);
 
-/// What this node has seen of the committed entries.
 pub struct Commits {
     /// The cluster time of the last entry.
     pub last_stamp: ClusterTime,
@@ -43,10 +39,10 @@ impl Commits {
         Commits { last_stamp: ClusterTime(0), last_seen_at: now, steady_since: now }
     }
 
-    /// Call this at each check, with the cluster time of the last applied entry. A changed value shows a new commit.
+    /// Call this at each check, with the cluster time of the last applied entry.
     pub fn observe(&mut self, last_stamp: ClusterTime, now: Instant) {
         if self.time_since_last(now) >= COMMIT_BREAK_TIME {
-            // This is a break. Because of `max`, a break does not shorten the grace after a downtime.
+            // A break must not shorten the grace after a downtime.
             self.steady_since = self.steady_since.max(now);
         }
         if last_stamp != self.last_stamp {
@@ -56,11 +52,8 @@ impl Commits {
         }
     }
 
-    /// If `time` shows a downtime, begin the [`GRACE`]. Normally, cluster time advances as fast as this node's clock.
-    /// If it has advanced much more since the last entry, a leader has added a downtime to it.
-    ///
-    /// `time` is the cluster time of a new entry. A leader also passes the cluster time that its next proposal would
-    /// get, because it must notice the jump before it proposes to end any session.
+    /// Begin the [`GRACE`] if the cluster time has advanced much more than this node's clock since the last entry.
+    /// `time` is that of a new entry, or of the leader's next proposal.
     pub fn detect_downtime(&mut self, time: ClusterTime, now: Instant) {
         let advance = Duration::from_nanos(time.0.saturating_sub(self.last_stamp.0));
         if advance >= self.time_since_last(now) + COMMIT_BREAK_TIME {
@@ -83,13 +76,10 @@ impl Commits {
         }
     }
 
-    /// The time since the last commit. The leader also uses it to decide when the next *tick* is due, an entry that
-    /// only advances the cluster time.
     pub fn time_since_last(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.last_seen_at)
     }
 
-    /// Whether the commits have been steady for at least `duration`.
     pub fn are_steady_for(&self, duration: Duration, now: Instant) -> bool {
         now.saturating_duration_since(self.steady_since) >= duration
     }

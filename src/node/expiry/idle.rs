@@ -1,12 +1,9 @@
-//! How often the leader proposes a *tick*: an entry that only advances the *cluster time*, the clock by which files and
-//! sessions expire. Each tick is a synced write on every node, so an idle cluster makes few.
+//! How often the leader proposes a tick. Each tick is a synced write on every node, so an idle cluster makes few.
 //!
-//! A mount is *idle* while its session holds nothing, such as a lock or a delegation. Such a mount renews its session
-//! seldom. A cluster is idle while all its sessions belong to idle mounts whose renewals still arrive. Up to
-//! [`IDLE_SILENCE_MAX`] may then pass between two ticks, instead of a second. Two things bring the next tick forward:
-//!
-//! * A file expires soon. Its remaining time is shown as of the last entry, and should be nearly right.
-//! * A member has just *caught up* with the log. It needs a fresh entry, for the reason given in `tick_interval`.
+//! A cluster is idle while all its sessions belong to idle mounts whose renewals still arrive. Up to
+//! [`IDLE_SILENCE_MAX`] may then pass between two ticks, instead of a second. The next tick comes earlier if a file
+//! expires soon, because its remaining time is shown as of the last entry. It also comes earlier if a member has just
+//! caught up with the log.
 
 use keelfs_base::timing::{IDLE_SILENCE_MAX, TICK_INTERVAL};
 use keelfs_fs::{ClusterTime, SessionId, State};
@@ -22,12 +19,10 @@ const TICKS_PER_REMAINING_TIME: u32 = 1000;
 /// What this node has seen at its periodic checks: which sessions were idle, and which members were up to date.
 #[derive(Default)]
 pub struct IdleSessions {
-    /// Each existing session that was seen idle.
     sessions: BTreeMap<SessionId, LastIdle>,
     /// The members that responded and had the whole log at the last check.
     up_to_date: BTreeSet<NodeId>,
-    /// The cluster time of the last entry at the moment when a member last caught up. While that entry is still the
-    /// last one, the cluster ticks as if it were not idle.
+    /// The cluster time of the last entry at the moment when a member last caught up.
     caught_up_at: Option<ClusterTime>,
 }
 
@@ -57,9 +52,7 @@ impl IdleSessions {
         self.up_to_date = up_to_date;
     }
 
-    /// When the session was last seen idle. An idle mount renews seldom, so the caller allows its session a longer
-    /// silence. `renewed` is the cluster time of the session's latest renewal. `None`: the session has not been seen
-    /// idle since that renewal.
+    /// When the session was last seen idle. `None`: not since its latest renewal, at `renewed`.
     pub fn idle_until(&self, session: SessionId, renewed: ClusterTime) -> Option<Instant> {
         let last = self.sessions.get(&session)?;
         (last.renewed == renewed).then_some(last.at)
@@ -73,14 +66,9 @@ impl IdleSessions {
             state.sessions_that_may_idle().filter(|(_, renewed)| between(*renewed, time) < IDLE_SILENCE_MAX);
         let is_cluster_idle = responsive_and_idle.count() == state.session_count();
 
-        // A member that has caught up got the last entry late, and so underestimates its age. That matters because a
-        // new leader asks the voters for this age, and adds it to the entry's time (`raft::members::downtime`):
-        //
-        // 1. The last entry is made at 0 s. Node 3 is down, and gets that entry only at 100 s.
-        // 2. At 110 s, the leader fails. Node 3 counts from the moment when it saw the entry, and reports 10 s.
-        // 3. If the new leader needs the report of node 3, the cluster time loses 100 s, and files expire late.
-        //
-        // A tick at 100 s prevents that, because node 3 gets the tick without delay.
+        // A member that has caught up got the last entry late, and so underestimates its age. A new leader that needs
+        // this member's estimate of the downtime would lose that time, and files would expire late
+        // (`raft::members::downtime`). A fresh tick prevents that.
         let needs_fresh_entry = self.caught_up_at == Some(state.cluster_time());
         if !is_cluster_idle || needs_fresh_entry {
             return TICK_INTERVAL;

@@ -52,10 +52,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The most proposals in flight. If a full batch was applied, the next check follows without a pause.
 pub(super) const BATCH_MAX: usize = 256;
-/// The time limit of a batch.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What to propose at one check.
 #[derive(Debug, PartialEq, Eq)]
 enum Due {
     Nothing,
@@ -65,13 +63,11 @@ enum Due {
 
 /// While this node leads, propose what is due, until `stop`.
 pub async fn run(replica: Replica, stop: CancellationToken) {
-    // The cluster time of the last entry that this node has applied.
     let last_stamp = || replica.state().cluster_time();
     let mut commits = Commits { last_stamp: last_stamp(), ..Commits::new(Instant::now()) };
     let mut idle = IdleSessions::default();
     // The delegations that have blocked an expiry, and that the cluster is recalling for it.
     let mut recalled = BTreeSet::new();
-    // Whether the last batch was full, so that the next check must follow without a pause.
     let mut may_be_more_due = false;
     loop {
         if !may_be_more_due {
@@ -79,10 +75,9 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
         }
         may_be_more_due = false;
 
-        // `leaders_time` is the cluster time that a proposal would get now, and `None` unless this node leads. It must
-        // be read first, because the process may be suspended between any two of these reads. If `state` were older
-        // than `leaders_time`, a deadline that was renewed meanwhile would seem to have passed. If `now` were older,
-        // the cluster time would seem to have jumped.
+        // `leaders_time` must be read first, because the process may be suspended between any two of these reads. If
+        // `state` were older than `leaders_time`, a deadline that was renewed meanwhile would seem to have passed. If
+        // `now` were older, the cluster time would seem to have jumped.
         let leaders_time = replica.cluster_time();
         let state = replica.state();
         let now = Instant::now();
@@ -90,15 +85,13 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
         // Followers observe the commits and the idle sessions too, because they may become the leader.
         commits.observe(state.cluster_time(), now);
         let Some(time) = leaders_time else {
-            // This node does not lead, so it does not know which members are up to date, and proposes nothing.
             idle.observe(&state, BTreeSet::new(), now);
             continue;
         };
-        // `idle` also watches the members, because a member that has just caught up with the log needs a tick soon.
         idle.observe(&state, replica.members_up_to_date(), now);
-        // After a *downtime*, in which the whole cluster was stopped, the new leader adds that time to its cluster
-        // time. The deadlines of sessions may then have passed before any entry shows the jump. `commits` must learn of
-        // the jump now, so that the clients get time to return before `due` ends their sessions.
+        // After a downtime, the deadlines of sessions may have passed before any entry shows the jump of the cluster
+        // time. `commits` must learn of the jump now, so that the clients get time to return before `due` ends their
+        // sessions.
         commits.detect_downtime(time, now);
 
         let commands = match due(&state, time, &commits, &idle, now, || !replica.are_disks_full()) {
@@ -115,8 +108,8 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     }
 }
 
-/// Wait for the next check, or only until one of the `recalled` delegations has ended. The mount that had the
-/// delegation will soon ask for a new one, so the expiry must be proposed before that.
+/// Wait for the next check, or only until one of the `recalled` delegations has ended. The borrower will soon ask for a
+/// new one, so the expiry must be proposed before that.
 async fn pause(replica: &Replica, recalled: &mut BTreeSet<LogIndex>) {
     let has_recalled = !recalled.is_empty();
     tokio::select! {
@@ -131,7 +124,6 @@ async fn until_one_has_ended(replica: &Replica, delegations: &mut BTreeSet<LogIn
     let mut applied = replica.applied();
     loop {
         let count_before = delegations.len();
-        // `is_recalled` returns `None` for a delegation that has ended.
         let still_exists = |delegation: &LogIndex| replica.state().is_recalled(*delegation).is_some();
         delegations.retain(still_exists);
         if delegations.len() < count_before {
@@ -141,8 +133,7 @@ async fn until_one_has_ended(replica: &Replica, delegations: &mut BTreeSet<LogIn
     }
 }
 
-/// What to propose at the cluster time `time`: the expiries and ends of sessions that are due, or else perhaps a tick.
-/// `has_space` tells whether the disks of the cluster have space left.
+/// What to propose at the cluster time `time`.
 fn due(
     state: &State,
     time: ClusterTime,
@@ -151,7 +142,7 @@ fn due(
     now: Instant,
     has_space: impl Fn() -> bool,
 ) -> Due {
-    // Ticks serve only deadlines, so without a deadline not even a tick is due.
+    // Ticks serve only deadlines.
     if state.next_deadline().is_none() {
         return Due::Nothing;
     }

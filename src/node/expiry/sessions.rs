@@ -1,24 +1,17 @@
 //! When the leader may end a session whose deadline has passed.
 //!
-//! A client renews its session with each sign of life. The session's deadline is its last renewal plus its *lifetime*:
-//! [`SESSION_TTL_NS`], unless the session has a lifetime of its own, chosen by its client or set by its delegation. The
-//! end of a session releases its locks, so a live client must not lose its session.
+//! The session's deadline is its last renewal plus its *lifetime*: [`SESSION_TTL_NS`], unless the session has a
+//! lifetime of its own, chosen by its client or set by its delegation.
 //!
-//! Decision: a session ends only if its client could have renewed it. A passed deadline does not prove that. Deadlines
-//! are in *cluster time*, which the leader stamps on each command. That time may run on during a *break*: a period in
-//! which nothing is committed, and so no renewal either. It also jumps forward after a downtime of the whole cluster,
-//! which [`Commits`] treats like a break.
-//!
-//! So the leader also requires *steady* commits: entries must have been committed without a break for long enough that
-//! a live client has renewed. Cost: after a break, the locks of a dead mount are held for that much longer.
+//! Decision: the end of a session releases its locks, so a session ends only if its client could have renewed it. The
+//! leader therefore also requires steady [`Commits`]. Cost: after a break, the locks of a dead mount are held for that
+//! much longer.
 //!
 //! When the session of a mount ends, the mount's programs lose their locks and queued changes. So that session gets
-//! *courtesy*: it lives for [`COURTESY_NS`], unless another client needs what it holds. For example, a mount that is
-//! cut off for two minutes still has its locks afterwards, if nobody has waited for them.
+//! courtesy: it lives for [`COURTESY_NS`], unless another client needs what it holds.
 //!
-//! A mount is *idle* while its session holds nothing, such as a lock or a delegation. An idle mount renews its session
-//! only once in [`IDLE_RENEWAL_INTERVAL`]. That is longer than the default lifetime, so between two renewals the
-//! deadline passes, and only the courtesy keeps the session.
+//! An idle mount renews its session only once in [`IDLE_RENEWAL_INTERVAL`]. That is longer than the default lifetime,
+//! so between two renewals the deadline passes, and only the courtesy keeps the session.
 
 use super::commits::Commits;
 use super::idle::IdleSessions;
@@ -28,15 +21,12 @@ use keelfs_fs::{COURTESY_NS, ClusterTime, SessionId, State};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What the leader knows at one check, to decide about sessions.
 pub struct SessionCheck<'a> {
     pub state: &'a State,
     /// The cluster time that a proposal would get now.
     pub time: ClusterTime,
     pub now: Instant,
-    /// Since when the commits have been steady.
     pub commits: &'a Commits,
-    /// When each session was last seen idle.
     pub idle: &'a IdleSessions,
     /// Whether the disks of the cluster have space left.
     pub has_space: &'a dyn Fn() -> bool,
@@ -48,7 +38,6 @@ impl SessionCheck<'_> {
         if self.has_courtesy(session, renewed) {
             return self.is_courtesy_over(session, renewed);
         }
-        // The deadline may have passed during a break. So the client must also have had the time to renew since then.
         let time_to_renew = self.state.lifetime(session).map_or(ALL_RENEWED_TIME, Duration::from_nanos);
         self.commits.are_steady_for(time_to_renew, self.now)
     }
@@ -68,7 +57,6 @@ impl SessionCheck<'_> {
 
     /// Whether the mount has been silent for the whole courtesy, and steady commits would have let it renew meanwhile.
     fn is_courtesy_over(&self, session: SessionId, renewed: ClusterTime) -> bool {
-        // A client that has chosen a lifetime longer than the courtesy gets that lifetime.
         let courtesy_ns = self.state.lifetime(session).map_or(COURTESY_NS, |own_ns| own_ns.max(COURTESY_NS));
         let courtesy = Duration::from_nanos(courtesy_ns);
         let silence = Duration::from_nanos(self.time.0.saturating_sub(renewed.0));

@@ -8,7 +8,7 @@ pub(super) fn sync_directory(path: &Path) -> std::io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Like [`replace_synced`], but with an error that ends the process as a failure of the disk.
+/// A failure ends the process as a failure of the disk.
 pub(super) fn write_synced(file: &Path, bytes: &[u8]) -> Result<(), ExitError> {
     replace_synced(file, bytes).map_err(|e| not_written(file, &e))
 }

@@ -29,7 +29,6 @@ impl DataDirectory {
         Ok(next)
     }
 
-    /// The number that the next start will have.
     pub(super) fn next_start(&self) -> Result<u64, ExitError> {
         let file = self.path.join(INCARNATION);
         let text = read_text(&file).map_err(|e| failed("read", &file, &e))?;
@@ -42,8 +41,7 @@ impl DataDirectory {
     }
 
     /// Whoever created the data directory may not have synced its parent, so a power failure could still delete the
-    /// directory, with the node's votes. Sync the parent before the node talks to others. The node may lack permission
-    /// to read the parent; then it only logs a warning.
+    /// directory, with the node's votes. The node may lack permission to read the parent, so a failure is only logged.
     fn sync_parent(&self) {
         let path = std::fs::canonicalize(&self.path).unwrap_or_default();
         if let Some(parent) = path.parent()

@@ -19,7 +19,6 @@ use uuid::Uuid;
 /// The beginning of the name of a directory with the files of a replaced node.
 const OLD_PREFIX: &str = "old-";
 
-/// The arguments of [`DataDirectory::init`].
 #[derive(Clone, Debug)]
 pub struct InitOptions {
     pub data: PathBuf,
@@ -59,12 +58,10 @@ impl DataDirectory {
         let directory = DataDirectory { path, cluster, node, instance, members, bootstrapped, removed: false };
         make_private(&directory.log())?;
         write_synced(&directory.path.join(INCARNATION), b"0\n")?;
-        // The identity comes last, because it marks the directory as initialised.
         directory.write_identity()?;
         Ok(directory)
     }
 
-    /// Fails if the directory contains anything: a new node cannot start from it.
     pub fn check_unused(path: &Path) -> Result<(), ExitError> {
         let names = match own_names(path) {
             Ok(names) => names,
@@ -92,7 +89,6 @@ impl DataDirectory {
     pub fn undo_interrupted_init(path: &Path) -> Result<(), ExitError> {
         let identity = path.join(IDENTITY);
         let incarnation = path.join(INCARNATION);
-        // `init` writes 0 as the number of starts, and each start increments that number.
         let has_started = std::fs::read(&incarnation).is_ok_and(|number| number != b"0\n");
         if !has_started && !identity.exists() {
             // `init` leaves the log empty, so a log with files in it belongs to a node that has run. `remove_dir` fails
@@ -132,8 +128,7 @@ impl DataDirectory {
 }
 
 /// Founding members must be numbered from 1 without gaps, because the state machine assumes that an unused id below the
-/// highest one belongs to a removed node. For example, a cluster founded by nodes 1 and 3 would reject node 2 as
-/// removed, although it has never been a member.
+/// highest one belongs to a removed node.
 fn check_founders(node: NodeId, members: &BTreeMap<NodeId, NodeAddress>) -> Result<(), ExitError> {
     match (1..).zip(members.keys()).find(|(number, member)| number != *member) {
         None => Ok(()),
@@ -158,7 +153,6 @@ fn own_names(path: &Path) -> std::io::Result<Vec<OsString>> {
     Ok(names)
 }
 
-/// Create a directory and its missing ancestors, and let only its owner access it.
 fn make_private(path: &Path) -> Result<(), ExitError> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|e| failed("create", path, &e))?;
     std::fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(|e| failed("protect", path, &e))

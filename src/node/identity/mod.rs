@@ -62,7 +62,6 @@ pub struct DataDirectory {
     pub removed: bool,
 }
 
-/// `identity.toml` as it is on disk.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Stored {
@@ -99,7 +98,6 @@ impl DataDirectory {
         path.join(IDENTITY).exists()
     }
 
-    /// Read the identity of an initialised directory.
     pub fn open(path: &Path) -> Result<DataDirectory, ExitError> {
         let directory = DataDirectory::read_identity(path)?;
         let node = directory.node;
@@ -143,7 +141,6 @@ impl DataDirectory {
                 return Ok(Some(format!("{} is missing", file.display())));
             }
         }
-        // Read both files as the next start would. `next_start` changes nothing.
         match self.next_start().and_then(|_| DataDirectory::read_identity(&self.path)) {
             Ok(stored) if stored.instance == self.instance => Ok(None),
             Ok(_) => Ok(Some(format!("{} is that of another node", identity.display()))),
@@ -153,7 +150,6 @@ impl DataDirectory {
         }
     }
 
-    /// Fails if the node was removed from its cluster.
     pub fn check_member(&self) -> Result<(), ExitError> {
         let DataDirectory { path, cluster, node, .. } = self;
         if self.removed {
@@ -166,7 +162,7 @@ impl DataDirectory {
         }
     }
 
-    /// Whether the cluster has removed the node of this directory. `false` if the directory cannot be read.
+    /// `false` if the directory cannot be read.
     pub fn is_removed(path: &Path) -> bool {
         DataDirectory::open(path).is_ok_and(|directory| directory.removed)
     }
@@ -180,7 +176,6 @@ impl DataDirectory {
         self.path.join("log")
     }
 
-    /// Create the file `reserve`, unless it is complete. On a full disk, the next start deletes it to make room.
     pub fn fill_reserve(&self) {
         reserve::fill_reserve(&self.path);
     }
@@ -213,7 +208,7 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// A copy in which this node has another address. Nothing is written; [`DataDirectory::record_move`] does that.
+    /// Nothing is written; [`DataDirectory::record_move`] does that.
     pub fn moved_to(&self, node_address: NodeAddress) -> DataDirectory {
         let mut members = self.members.clone();
         // If another node is listed with this address, that record is stale: no two members share an address.
@@ -222,7 +217,6 @@ impl DataDirectory {
         DataDirectory { members, ..self.clone() }
     }
 
-    /// Record that the cluster has given this node another address.
     pub fn record_move(&mut self, node_address: NodeAddress) -> Result<(), ExitError> {
         let moved = self.moved_to(node_address);
         moved.write_identity()?;
@@ -230,7 +224,6 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Record that the cluster has removed this node.
     pub fn mark_removed(&mut self) -> Result<(), ExitError> {
         self.removed = true;
         self.write_identity()
