@@ -1,13 +1,8 @@
 //! The calls that change a log: appends, votes, truncations, purges and imports.
 //!
-//! Each of them changes the log in memory and queues *jobs* for the *writer*, the thread that writes records to the
-//! disk. Both happen under one lock. So a change is visible at once, and reaches the disk in the order of the calls.
-//! For example, after [`Log::append`] of entry 41, a read finds that entry immediately, but the callback `done` runs
-//! only when the entry is durable.
-//!
-//! `memory.index` is the table of the log's entries, which have the log indexes `first()..next()`. A *truncation*
-//! removes entries from the end of that range, with their bodies. A *purge* removes entries that a Raft snapshot covers
-//! from its beginning, but keeps their bodies, because files may still use them.
+//! A change is visible at once, and reaches the disk in the order of the calls. A *truncation* removes entries from the
+//! end of the Raft log, with their bodies. A *purge* removes entries that a Raft snapshot covers from its beginning,
+//! but keeps their bodies, because files may still use them.
 
 use bytes::Bytes;
 
@@ -17,8 +12,8 @@ use super::memory::queue::{Done, Job, Memory};
 use super::{Log, VOTE_BYTES_MAX};
 
 impl Log {
-    /// Queue entries that continue the log. They are readable at once. The writer thread calls `done`, in order, when
-    /// they are durable. If the first index exists already, the log is truncated before it.
+    /// Queue entries that continue the log. The writer thread calls `done`, in order, when they are durable. If the
+    /// first index exists already, the log is truncated before it.
     pub fn append(&self, entries: Vec<Entry>, done: Done) {
         self.shared.submit(done, |memory| {
             self.check_entries(memory, &entries)?;
@@ -32,7 +27,6 @@ impl Log {
         });
     }
 
-    /// An error unless the entries are consecutive, begin within the log or right after it, and fit in a segment.
     fn check_entries(&self, memory: &Memory, entries: &[Entry]) -> Result<(), StorageError> {
         let Some(first) = entries.first() else { return Ok(()) };
         let next = memory.index.next();
@@ -43,7 +37,6 @@ impl Log {
             }
             match &entry.body {
                 Body::Bytes(body) => self.shared.check_size("an entry", entry.command.len(), body.len())?,
-                // `Absent` gives only the length of a body. The writer needs the bytes, unless the body is empty.
                 Body::Absent(0) => self.shared.check_size("an entry", entry.command.len(), 0)?,
                 Body::Absent(_) => return Err(self.shared.invalid_call(format!("entry {index} has no body"))),
             }
@@ -51,7 +44,7 @@ impl Log {
         Ok(())
     }
 
-    /// Record a vote: opaque bytes, at most 1 KiB. Ordered with the appends; `done` is called when it is durable.
+    /// Record a vote of at most 1 KiB. `done` is called when it is durable.
     pub fn save_vote(&self, vote: Bytes, done: Done) {
         self.shared.submit(done, |memory| {
             if vote.len() > VOTE_BYTES_MAX {
@@ -64,19 +57,18 @@ impl Log {
         });
     }
 
-    /// Record how far the log is known to be committed; `None` if nothing is. Becomes durable with a later sync.
+    /// Record how far the log is known to be committed. Becomes durable with a later sync.
     pub fn save_committed(&self, committed: Option<EntryId>) {
         let mut memory = self.shared.memory.lock();
         memory.set_committed(committed);
-        // An *idle* writer sleeps until the next job, so it must be woken to record the new value. Usually the writer
-        // is busy, or sleeps only for a short delay, and then reads the value by itself. A needless wake-up for each
-        // entry would take time from other work.
+        // A writer that is not idle reads the value by itself. A needless wake-up for each entry would take time from
+        // other work.
         if memory.is_writer_idle {
             self.shared.wake();
         }
     }
 
-    /// Remove all entries after `last`, or all if it is `None`. Ordered with the appends.
+    /// Remove all entries after `last`, or all if it is `None`.
     pub fn truncate_after(&self, last: Option<EntryId>, done: Done) {
         self.shared.submit(done, |memory| {
             keep_only_up_to(memory, last);
@@ -84,9 +76,8 @@ impl Log {
         });
     }
 
-    /// Remove the entries up to and including `upto` from the Raft log. Their bodies stay until [`Log::reclaim`].
-    /// `upto` may be after the last entry, when a snapshot was installed: then the log is empty and continues after
-    /// `upto`.
+    /// Remove the entries up to and including `upto` from the Raft log. `upto` may be after the last entry, when a
+    /// snapshot was installed: then the log is empty and continues after `upto`.
     ///
     /// A snapshot from another node may contradict this log. For example:
     ///
@@ -95,7 +86,7 @@ impl Log {
     /// 3. A plain purge up to 50 would keep this log's body 42, and files would read it in place of the committed body.
     ///
     /// So if the log does not hold the entry `upto`, all entries that are not known to be committed are truncated
-    /// first, together with their bodies.
+    /// first.
     pub fn purge(&self, upto: EntryId, done: Done) {
         self.shared.submit(done, |memory| {
             if memory.index.purged.is_some_and(|purged| purged.index >= upto.index) {
@@ -126,12 +117,12 @@ impl Log {
         memory.durable_next = index;
     }
 
-    /// Store a body from a peer. It is readable at once. There are two uses: this node lacks the body of an entry that
-    /// is purged or soon will be, or its own copy of the body is damaged.
+    /// Store a body from a peer. Either this node lacks the body of an entry that is purged or soon will be, or its own
+    /// copy is damaged.
     pub fn import_body(&self, index: u64, body: Bytes, done: Done) {
         self.shared.submit(done, |memory| {
             self.shared.check_size("a body", 0, body.len())?;
-            // An empty body counts as no body, so there is nothing to store.
+            // An empty body counts as no body.
             if !body.is_empty() {
                 memory.import(index, body);
             }
@@ -148,8 +139,7 @@ impl Log {
             Ok(())
         });
 
-        // In simulations, the writer has no thread of its own, and the wait below would never end. `pump` then does one
-        // piece of the writer's work. It returns false if no work is left, or if the writer does have a thread.
+        // If the writer has no thread of its own, the wait below would never end.
         while self.pump() {}
         match receive.recv() {
             Ok(Ok(())) => Ok(()),
@@ -159,7 +149,6 @@ impl Log {
     }
 }
 
-/// Truncate the entries after `last`, or all if it is `None`. Queues no job if there is no such entry.
 fn keep_only_up_to(memory: &mut Memory, last: Option<EntryId>) {
     let first_removed = last.map_or(0, |last| last.index + 1).max(memory.index.first());
     if first_removed < memory.index.next() {

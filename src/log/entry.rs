@@ -11,17 +11,14 @@ pub struct EntryId {
     pub index: u64,
 }
 
-/// An entry of the Raft log. This module interprets neither the command nor the body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub id: EntryId,
     /// Everything of the entry except its id and its body, as the module `raft` has encoded it.
     pub command: Bytes,
-    /// The bulk data, such as the bytes of a write.
     pub body: Body,
 }
 
-/// The body of an entry, or only its length if the reader did not ask for the bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
     Bytes(Bytes),

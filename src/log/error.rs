@@ -3,19 +3,14 @@
 use std::io;
 
 /// An error of the disk, or damage on it.
-///
-/// A failed sync cannot be retried: the kernel marks the pages clean, so a second sync would succeed without writing
-/// them. After a failed write or sync, the log therefore accepts no more writes, and the node must end. The comments
-/// name the exit codes of a node that ends because of an error.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// A write, sync or read failed (exit code 74). `operation` is a verb: "write", "sync".
+    /// A write, sync or read failed (exit code 74). `operation` is a verb.
     #[error("cannot {operation} {file}: {source}")]
     Io { operation: &'static str, file: String, source: io::Error },
-    /// Acknowledged data is damaged (exit code 75). `index` is the log index of the entry, if it is known.
+    /// Acknowledged data is damaged (exit code 75). `index` is the log index of the entry.
     #[error("{file} is damaged at offset {offset}{}: {what}", index.map(|i| format!(" (entry {i})")).unwrap_or_default())]
     Damaged { file: String, offset: u64, index: Option<u64>, what: String },
-    /// The file has a format version that this build does not read.
     #[error("{file}: format {found}, this build reads {reads}")]
     Format { file: String, found: u32, reads: u32 },
     /// Another process has locked the data directory (exit code 73). `holder` is its process id.
@@ -27,7 +22,7 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// A copy of this error. [`io::Error`] cannot be cloned: its copy has the same kind and text, but no error number.
+    /// [`io::Error`] cannot be cloned: its copy has the same kind and text, but no error number.
     pub fn duplicate(&self) -> StorageError {
         match self {
             StorageError::Io { operation, file, source } => StorageError::Io {
@@ -48,13 +43,11 @@ impl StorageError {
         }
     }
 
-    /// Whether the disk is full, as opposed to failing.
     pub fn is_full(&self) -> bool {
         matches!(self, StorageError::Io { source, .. } if is_full(source))
     }
 }
 
-/// Whether an error means that the disk or a quota is full, as opposed to a failing disk.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

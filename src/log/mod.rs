@@ -1,19 +1,18 @@
 //! The Raft log of a node on disk, which is also the node's data store.
 //!
 //! The log is a sequence of *records* in large files, the *segments*. Most records are Raft entries; others store
-//! votes, and the removal of entries. An entry may have a *body*: the data that it writes to a file. Entries, votes,
-//! bodies and Raft snapshots are opaque bytes here: this module knows neither commands nor openraft. For example, a
-//! program writes 12 KiB, and Raft makes that write entry 41:
+//! votes, and the removal of entries. Entries, votes, bodies and Raft snapshots are opaque bytes here: this module
+//! knows neither commands nor openraft. For example, a program writes 12 KiB, and Raft makes that write entry 41:
 //!
 //! 1. [`Log::append`] queues the entry. The writer thread appends a record to the newest segment, syncs the file, and
 //!    then calls the caller's callback. Only now may the node acknowledge the entry.
 //! 2. Reads of the file call [`Log::read_body`] with index 41.
 //! 3. A Raft snapshot covers the entry, and [`Log::purge`] removes the entry from the Raft log. The last purged entry
-//!    is the *purge point*. The body stays readable, because it is *live*: the file still refers to it.
-//! 4. The file is deleted, so the body is *dead*. [`Log::reclaim`] frees its space.
+//!    is the *purge point*. The body stays readable, because it is live.
+//! 4. The file is deleted, so the body is dead. [`Log::reclaim`] frees its space.
 //!
-//! A node can also store a body without its entry, for example when it installs a peer's Raft snapshot. Such a body is
-//! an *import*. In this module, "snapshot" always means a Raft snapshot.
+//! An *import* is a body that is stored without its entry, for example when a node installs a peer's Raft snapshot. In
+//! this module, "snapshot" always means a Raft snapshot.
 //!
 //! Deliberately absent: replication, and timers, except for one short delay in the writer.
 //!
@@ -35,21 +34,17 @@
 //! * One queue and one writer thread keep entries, votes, truncations, purges and imports in order: [`memory::queue`],
 //!   [`writer`]. `append` only queues; entries are readable at once, from memory. Cost: everything that is queued stays
 //!   in memory until it is durable, so callers must limit what they have in flight.
-//! * A body is written once, in the log, and is found by the index of its entry: [`memory::index`], [`read`]. The body
-//!   of a purged entry is kept until [`Log::reclaim`] finds it dead.
-//! * After a failed write or sync, the log is closed for writing. None of the affected records is acknowledged, and
-//!   nothing is written or synced again. Reads continue. The process must end; the next start recovers the log:
-//!   [`recovery`].
-//! * The *reserve*, a few preallocated files for future segments, keeps a node usable when its disk is full: [`space`].
+//! * A body is written once, in the log, and is found by the index of its entry: [`memory::index`], [`read`].
+//! * After a failed write or sync, the log is closed for writing. None of the affected records is acknowledged. Reads
+//!   continue. The process must end; the next start recovers the log: [`recovery`].
+//! * A reserve keeps a node usable when its disk is full: [`space`].
 //! * The space of dead bodies is released: [`maintenance::reclaim`]. Segments that are mostly dead are compacted:
 //!   [`maintenance::compact`].
 //! * [`segment::format`] documents the layout of segments, [`snapshots::file`] that of Raft snapshots.
-//! * The disk is a trait with three implementations: [`disk::RealDisk`], [`simulated::SimulatedDisk`], and the
-//!   read-only [`disk::read_only::ReadOnlyDisk`].
 //!
 //! Cost of one durable append: its bytes, 64 to 127 bytes of header and padding, and 4 bytes for each 16 KiB of body.
 //! All entries that are queued together share one `pwritev` and one `fdatasync`. While appends are small, the writer
-//! also writes zeros ahead of them, because a sync is faster if it only overwrites written blocks.
+//! also writes zeros ahead of them.
 
 pub mod disk;
 mod maintenance;
@@ -93,7 +88,6 @@ pub use segment::ReadAhead;
 pub use snapshots::file::{SnapshotId, SnapshotReader, StagedSnapshot};
 pub use space::FreeSpace;
 
-/// Longest vote, in bytes.
 pub const VOTE_BYTES_MAX: usize = 1024;
 
 /// The log of one node. Clones share it. When the last one is dropped, everything that is queued is written and the
@@ -104,28 +98,24 @@ pub struct Log {
     runner: Arc<Runner>,
 }
 
-/// Owns the writer, and stops it when the last clone of the log is dropped. Also holds the locks of background work:
-/// snapshots, reclaims and the reserve have a lock each, so that they do not wait for each other.
+/// Owns the writer. Snapshots, reclaims and the reserve have a lock each, so that they do not wait for each other.
 struct Runner {
     shared: Arc<Shared>,
-    /// The thread that runs the writer, with [`Threading::Own`].
+    /// With [`Threading::Own`].
     thread: Option<JoinHandle<()>>,
-    /// The writer itself, with [`Threading::Pumped`]: it has no thread, and works only during [`Log::pump`].
+    /// With [`Threading::Pumped`].
     pumped: Mutex<Option<Writer>>,
     /// Held while a snapshot is written or opened.
     snapshot_lock: Mutex<()>,
-    /// The cached id of the newest snapshot. `None`: there is no snapshot, or its file must be read to find out.
+    /// `None`: there is no snapshot, or its file must be read to find out.
     newest_snapshot: Mutex<Option<SnapshotId>>,
-    /// Held during [`Log::reclaim`].
     reclaim_lock: Mutex<()>,
-    /// Held during [`Log::replenish`].
     replenish_lock: Mutex<()>,
 }
 
 impl Drop for Runner {
     fn drop(&mut self) {
         self.shared.close();
-        // A writer without a thread must write the rest of its queue here.
         if let Some(writer) = self.pumped.get_mut() {
             while writer.pump() {}
         }
@@ -143,8 +133,7 @@ impl Drop for Runner {
 }
 
 impl Log {
-    /// Run the writer once, if the owner runs it ([`Threading::Pumped`]). False if there was no work, or the log has
-    /// failed.
+    /// Run the writer once, with [`Threading::Pumped`]. False if there was no work, or the log has failed.
     pub fn pump(&self) -> bool {
         self.runner.pumped.lock().as_mut().is_some_and(Writer::pump)
     }
@@ -159,13 +148,12 @@ impl Log {
         self.shared.memory.lock().durable_committed()
     }
 
-    /// Where the log begins and ends, and how far it is durable.
     pub fn state(&self) -> LogState {
         self.shared.memory.lock().state()
     }
 
     /// The entries of `from..to` that the log holds, in order, up to `max_bytes` of commands and bodies, but at least
-    /// one. If `bodies` is false, bodies are not read and returned as [`Body::Absent`]. Checksums are verified.
+    /// one. If `bodies` is false, bodies are returned as [`Body::Absent`]. Checksums are verified.
     pub fn entries(&self, from: u64, to: u64, max_bytes: usize, bodies: bool) -> Result<Vec<Entry>, StorageError> {
         self.shared.entries(from, to, max_bytes, if bodies { Bodies::Read } else { Bodies::Skip })
     }
@@ -175,7 +163,7 @@ impl Log {
         self.shared.memory.lock().index.id(index)
     }
 
-    /// Read `length` bytes at `offset` of the body of entry `index`, which may be purged. Checksums are verified.
+    /// Read a part of the body of entry `index`, which may be purged. Checksums are verified.
     pub fn read_body(&self, index: u64, offset: u32, length: u32) -> Result<Bytes, StorageError> {
         self.shared.read_body(index, offset, length)
     }
@@ -191,13 +179,12 @@ impl Log {
         self.shared.has_body(index)
     }
 
-    /// Whether a body from a peer is stored for this entry ([`Log::import_body`]).
     pub fn has_import(&self, index: u64) -> bool {
         let body = self.shared.memory.lock().index.body(index);
         body.is_some_and(|body| body.kind == segment::format::RecordKind::Import)
     }
 
-    /// Length of the body of this entry in bytes; `None` if [`Log::has_body`] is false.
+    /// `None` if [`Log::has_body`] is false.
     pub fn body_length(&self, index: u64) -> Option<u32> {
         self.shared.body_length(index)
     }
@@ -207,7 +194,6 @@ impl Log {
         self.shared.memory.lock().index.bytes_since(index)
     }
 
-    /// Disk space for entries.
     pub fn free_space(&self) -> FreeSpace {
         self.shared.free_space()
     }
@@ -218,8 +204,7 @@ impl Log {
         self.shared.free_space_after(freed_bytes)
     }
 
-    /// Returns the bytes that the next snapshot may use, and its expected size: one and a half times that of the last
-    /// snapshot.
+    /// The bytes that the next snapshot may use, and its expected size.
     pub fn space_for_snapshot(&self) -> (u64, u64) {
         let last_bytes = self.shared.snapshot_bytes.load(Ordering::Relaxed);
         let expected_bytes = last_bytes + last_bytes / 2;
@@ -237,7 +222,7 @@ impl Log {
         self.shared.replenish()
     }
 
-    /// Disk space that the log occupies, in bytes, without the reserve.
+    /// The disk space that the log occupies, without the reserve.
     pub fn bytes_on_disk(&self) -> u64 {
         let segments: Vec<_> = self.shared.memory.lock().segments.values().cloned().collect();
         segments.iter().map(|segment| segment.file.allocated().unwrap_or(segment.header.bytes)).sum()

@@ -1,10 +1,6 @@
 //! The ways to open a log, and the start of its writer.
 //!
-//! Each way first runs *recovery*, which rebuilds the log in memory from its files, the *segments*, and repairs what a
-//! crash has left. Then it starts the *writer*, which appends new records where the last segment ends.
-//!
-//! A node uses [`Log::open`] or [`Log::open_with_peers`]. [`Log::inspect`] and [`Log::salvage`] must change no file,
-//! although recovery writes. So they use a [`ReadOnlyDisk`], which accepts writes, but keeps them in memory.
+//! [`Log::inspect`] and [`Log::salvage`] must change no file, although recovery writes. So they use a [`ReadOnlyDisk`].
 
 use parking_lot::Mutex;
 use std::path::Path;
@@ -24,28 +20,22 @@ use super::{Log, Runner};
 impl Log {
     /// Open the log in `dir`, or create it. The caller must hold the lock of the directory.
     ///
-    /// A *torn write* is an unacknowledged write at the end of the log that a crash has interrupted. It is cut off, and
-    /// a copy of it is kept. Damage to acknowledged records is an error.
-    ///
-    /// Opening does not verify most *bodies*, the file data in the entries. It verifies only the last ones, which may
-    /// be torn because no later record proves that they were synced.
+    /// A torn write is cut off. Damage to acknowledged records is an error. Of the bodies, only the last ones are
+    /// verified, which may be torn because no later record proves that they were synced.
     pub fn open(dir: &Path) -> Result<Log, StorageError> {
         Log::open_with_peers(dir, &|_| Vec::new())
     }
 
-    /// Like [`Log::open`], but damaged entries that no Raft snapshot covers are fetched from other nodes. `fetch` gets
-    /// a range of log indexes, and returns the entries that it can get. `open` passes a `fetch` that finds none.
+    /// Like [`Log::open`], but damaged entries that no Raft snapshot covers are fetched from other nodes.
     pub fn open_with_peers(dir: &Path, fetch: &FetchEntries) -> Result<Log, StorageError> {
         let io = |source| StorageError::Io { operation: "open", file: dir.display().to_string(), source };
         Log::open_with_peers_on(Arc::new(RealDisk::open(dir).map_err(io)?), Options::default(), fetch)
     }
 
-    /// [`Log::open`] on any disk.
     pub fn open_on(disk: Arc<dyn Disk>, options: Options) -> Result<Log, StorageError> {
         Log::open_with_peers_on(disk, options, &|_| Vec::new())
     }
 
-    /// [`Log::open_with_peers`] on any disk.
     pub fn open_with_peers_on(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -58,14 +48,14 @@ impl Log {
     /// Open a log only to read it. Also returns whether it ends in a torn write, which is left out.
     pub fn inspect(disk: ReadOnlyDisk, options: Options) -> Result<(Log, bool), StorageError> {
         let disk = Arc::new(disk);
-        // Recovery does not return whether it has cut off a torn write. But it saves a copy of that write, here only in
-        // memory, in a file that is named after the write's position. Copies from earlier starts may exist already, so
-        // only a change of the highest position shows that this recovery has made one.
+        // Recovery does not return whether it has cut off a torn write, but it saves a copy that is named after the
+        // write's position. Copies from earlier starts may exist, so only a change of the highest position shows a new
+        // one.
         let newest_torn_copy =
             || disk.list().unwrap_or_default().iter().filter_map(|name| recovery::torn_position(name)).max();
         let copy_before = newest_torn_copy();
 
-        // Recovery logs the repairs that it makes. On this disk they change no file, so those messages are suppressed.
+        // On this disk, the repairs of recovery change no file, so their messages are suppressed.
         let log = tracing::subscriber::with_default(NoSubscriber::new(), || Log::open_on(disk.clone(), options))?;
         let ends_in_torn_write = newest_torn_copy() != copy_before;
         Ok((log, ends_in_torn_write))
@@ -78,13 +68,11 @@ impl Log {
         Ok((Log::start(Arc::new(disk), options, memory, tail)?, damage))
     }
 
-    /// Start the writer of a recovered log. `tail` is the place in the last segment where the writer continues.
     fn start(disk: Arc<dyn Disk>, options: Options, memory: Memory, tail: Tail) -> Result<Log, StorageError> {
         let threading = options.threading;
         let shared = Arc::new(Shared::new(disk, options, memory));
         let writer = Writer::new(shared.clone(), tail);
         let (thread, pumped) = match threading {
-            // For deterministic simulations: the writer gets no thread, and the log's owner runs it with `Log::pump`.
             Threading::Pumped => (None, Some(writer)),
             Threading::Own => (Some(spawn_writer(writer, &shared)?), None),
         };

@@ -1,17 +1,11 @@
-//! Reads log entries and their *bodies*, the file data that follows an entry's command. Recent ones come from the
-//! cache, and the others from the log's files, the *segments*, with all checksums verified.
+//! Reads entries and their bodies: recent ones from the cache, and the others from the segments, with all checksums
+//! verified.
 //!
-//! A read has two steps. Under the lock of [`Memory`], it looks up where the data is. Then it reads the disk without
-//! that lock, so that appends do not wait. The data may therefore vanish between the steps: an entry may be *purged*
-//! (removed from the beginning of the Raft log), and a body that no file uses may be *reclaimed* (its space is freed).
-//! For example, a reader finds the position of body 41, a reclaim punches a hole there, and the reader gets zeros with
-//! wrong checksums. So a failed read is reported as damage only if the data was neither purged nor reclaimed.
+//! A read looks up the position under the lock of [`Memory`], and reads the disk without that lock, so that appends do
+//! not wait. Meanwhile the entry may be purged, or a reclaim may punch a hole in the place of the body. So a failed
+//! read is reported as damage only if the data was neither purged nor reclaimed.
 //!
-//! A body may have a second source, an *import*: a copy that this node has fetched from a peer, for example to repair
-//! damage, and has stored without its entry. A read tries the entry's own record first, and falls back on the import.
-//!
-//! The [`Index`](super::memory::index::Index) knows all positions. `slot` gives the position of an entry of the Raft
-//! log. `body` gives the position of an import, or of the body of a purged entry.
+//! A read tries the entry's own record first, and falls back on an import.
 
 use std::sync::Arc;
 
@@ -24,13 +18,11 @@ use super::memory::queue::{Memory, Shared};
 use super::segment::format::{Position, RecordKind, is_body_intact};
 use super::segment::{Segment, segment_name};
 
-/// Where an entry is read from.
 enum EntrySource {
     Memory { command: Bytes, body: Bytes },
     Disk(Arc<Segment>, Position),
 }
 
-/// Where a body is read from.
 enum BodySource {
     Memory(Bytes),
     Disk(Arc<Segment>, BodyPosition),
@@ -45,17 +37,13 @@ impl BodySource {
     }
 }
 
-/// Whether a read of entries includes their bodies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Bodies {
     Read,
-    /// Each body is returned as [`Body::Absent`], which has only its length.
     Skip,
 }
 
 impl Shared {
-    /// The entries of `from..to` that the log holds. The result is cut where their commands, and their bodies if these
-    /// are read, would exceed `bytes_max` bytes. The first entry is returned whatever its size.
     pub fn entries(&self, from: u64, to: u64, bytes_max: usize, bodies: Bodies) -> Result<Vec<Entry>, StorageError> {
         loop {
             let located = self.locate_entries(from, to, bytes_max, bodies)?;
@@ -66,8 +54,8 @@ impl Shared {
             };
             let entries: Result<_, _> = located.into_iter().map(read).collect();
 
-            // The read may have failed because its first entries were purged and reclaimed meanwhile. Then the next
-            // round begins at the first entry that is left.
+            // The first entries may have been purged and reclaimed meanwhile. Then the next round begins at the first
+            // entry that is left.
             let was_purged = entries.is_err() && self.memory.lock().index.first() > first_located;
             if !was_purged {
                 return entries;
@@ -75,7 +63,6 @@ impl Shared {
         }
     }
 
-    /// Select the entries of `from..to` that fit in `bytes_max`, but at least one, and find where each is stored.
     fn locate_entries(
         &self,
         from: u64,
@@ -107,7 +94,7 @@ impl Shared {
         Ok(located)
     }
 
-    /// The segment that holds the record at `position`. `index` is only for the error.
+    /// `index` is only for the error.
     pub(crate) fn segment_at(
         &self,
         memory: &Memory,
@@ -134,10 +121,10 @@ impl Shared {
     }
 
     /// Read an entry whose record is damaged: take the command from the record, and the body from an import. Returns
-    /// `damaged`, the error of the first read, if no import matches.
+    /// `damaged` if no import matches.
     ///
-    /// The record's command and *head* (its header and the checksums of its body) must still be intact. An import names
-    /// only a log index, and no term, so only those checksums show that it is the body of this very entry.
+    /// The record's command and head must still be intact. An import names no term, so only the checksums in the head
+    /// show that it is the body of this very entry.
     pub(crate) fn read_with_imported_body(
         &self,
         segment: &Segment,
@@ -155,7 +142,6 @@ impl Shared {
         }
     }
 
-    /// The whole imported body of this entry; `None` if there is no import.
     fn read_import(&self, index: u64) -> Result<Option<Bytes>, StorageError> {
         let memory = self.memory.lock();
         let Some(import) = memory.index.body(index).filter(|body| body.kind == RecordKind::Import) else {
@@ -176,8 +162,6 @@ impl Shared {
         self.body_length(index).is_some()
     }
 
-    /// The length of the body of this entry, whether the entry is in the Raft log, purged, or its body imported. `None`
-    /// if no body is stored.
     pub fn body_length(&self, index: u64) -> Option<u32> {
         let memory = self.memory.lock();
         // An empty body counts as no body.
@@ -185,7 +169,6 @@ impl Shared {
         in_log.or_else(|| memory.index.body(index).map(|body| body.position.body_bytes))
     }
 
-    /// Read `length` bytes at `offset` of the body of entry `index`.
     pub fn read_body(&self, index: u64, offset: u32, length: u32) -> Result<Bytes, StorageError> {
         let source = self.locate_body(index)?;
         let body_bytes = source.body_bytes();
@@ -212,15 +195,12 @@ impl Shared {
         }
     }
 
-    /// Like [`read_body`](Self::read_body), but `None` unless these bytes are in memory.
     pub fn cached_body(&self, index: u64, offset: u32, length: u32) -> Option<Bytes> {
         let BodySource::Memory(bytes) = self.locate_body(index).ok()? else { return None };
         let range = offset as usize..offset.checked_add(length)? as usize;
         (range.end <= bytes.len()).then(|| bytes.slice(range))
     }
 
-    /// Find the body with this log index. If the Raft log holds that entry with a body that is not empty, this body is
-    /// used. In all other cases, the map of purged and imported bodies is searched.
     fn locate_body(&self, index: u64) -> Result<BodySource, StorageError> {
         let memory = self.memory.lock();
         let body = match memory.index.slot(index) {
@@ -233,7 +213,6 @@ impl Shared {
         self.source_of(&memory, index, body)
     }
 
-    /// Where to read this body: from memory if it is cached or waits to be written, and otherwise from its segment.
     fn source_of(&self, memory: &Memory, index: u64, body: BodyPosition) -> Result<BodySource, StorageError> {
         let in_memory = match body.kind {
             RecordKind::Entry => memory.cache.get(index).map(|cached| &cached.body),
@@ -246,7 +225,7 @@ impl Shared {
         }
     }
 
-    /// The import that replaces this damaged body, if there is one. Only the body in an entry's record can have one.
+    /// The import that replaces this damaged body, if there is one.
     fn read_replacement(
         &self,
         index: u64,
@@ -259,11 +238,8 @@ impl Shared {
         Ok(self.read_import(index)?.filter(|import| can_replace(segment, &damaged.position, index, import)))
     }
 
-    /// Whether a body that has failed its checksums was reclaimed.
-    ///
-    /// A reclaim removes the body from the `Index` in memory, and punches a hole in its place, but leaves the header of
-    /// its record. A restart rebuilds the `Index` from the records, and so may list the body again. Then only the hole
-    /// shows the reclaim.
+    /// Whether a body that has failed its checksums was reclaimed. After a restart, the index may list a reclaimed body
+    /// again. Then only the hole shows the reclaim.
     fn is_reclaimed(&self, index: u64, segment: &Segment, body: BodyPosition) -> bool {
         !self.has_body(index) || segment.is_hole(&body.position)
     }
@@ -277,7 +253,6 @@ fn read_entry_without_body(id: EntryId, source: EntrySource) -> Result<Entry, St
     Ok(Entry { id, command, body: Body::Absent(body_bytes) })
 }
 
-/// Whether an imported body can replace the damaged body of the entry at `position`.
 fn can_replace(segment: &Segment, position: &Position, index: u64, import: &[u8]) -> bool {
     if import.len() != position.body_bytes as usize {
         return false;

@@ -1,7 +1,6 @@
 //! Sidecar files: files of a few bytes beside the log, which are overwritten in place.
 //!
-//! A node has some small facts that are no part of Raft. For example, the file `clock` says when the last entry
-//! arrived, and the file `scrub` how far the scrub has got. The content is opaque here. A file holds the length of its
+//! They store small facts that are no part of Raft, such as the progress of the scrub. A file holds the length of its
 //! content, a checksum over length and content, and the content.
 //!
 //! A sidecar file may be lost, and after a power failure an older version may be back. So it must hold only what a node
@@ -14,21 +13,19 @@ use std::io::{self, ErrorKind, IoSlice};
 const CLOCK: &str = "clock";
 /// Small enough that the whole file fits in one sector, which a disk writes completely or not at all.
 const CONTENT_BYTES_MAX: usize = 256;
-/// Bytes of the length and the checksum, which precede the content.
 const HEAD_BYTES: usize = 8;
 
 impl Log {
-    /// Read the sidecar file `clock`. `None` if the file is missing or damaged.
+    /// `None` if the file is missing or damaged.
     pub fn read_clock_file(&self) -> Option<Bytes> {
         self.read_sidecar(CLOCK).unwrap_or(None)
     }
 
-    /// Overwrite the sidecar file `clock`.
     pub fn write_clock_file(&self, content: &[u8], durable: bool) -> io::Result<()> {
         self.write_sidecar(CLOCK, content, durable)
     }
 
-    /// The content of a sidecar file. `None` if the file is missing, and an error if it is damaged.
+    /// `None` if the file is missing, and an error if it is damaged.
     pub fn read_sidecar(&self, name: &str) -> io::Result<Option<Bytes>> {
         let file = match self.shared.disk.open(name) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -42,8 +39,7 @@ impl Log {
         Ok(Some(Bytes::copy_from_slice(content)))
     }
 
-    /// Create or overwrite a sidecar file. Unless `durable` is set, the previous content may be back after a power
-    /// failure.
+    /// Unless `durable` is set, the previous content may be back after a power failure.
     pub fn write_sidecar(&self, name: &str, content: &[u8], durable: bool) -> io::Result<()> {
         if content.len() > CONTENT_BYTES_MAX {
             let why = format!("a note of {} bytes, at most {CONTENT_BYTES_MAX} are allowed", content.len());
@@ -72,7 +68,6 @@ impl Log {
     }
 }
 
-/// `None`: the file with these bytes is damaged.
 fn verified_content(bytes: &[u8]) -> Option<&[u8]> {
     // A write does not truncate the file, so the content may be followed by the rest of an earlier, longer one.
     let (length, rest) = bytes.split_first_chunk::<4>()?;

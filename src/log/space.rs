@@ -1,25 +1,21 @@
 //! Disk space: how much is free, and the reserve that keeps a node usable when the disk is full.
 //!
 //! Even deleting files on a full disk needs space first: the deletion is a log entry, and an election must store votes.
-//! So the log sets space aside, the *reserve*.
-//!
-//! The log is stored in files of a fixed size, the *segments*. The reserve consists of *spares*: files of the same
-//! size, whose blocks are allocated, so that no other program can take them. Each new segment is made from a spare, and
+//! So the log sets space aside, the *reserve*. It consists of *spares*: files of the size of a segment, whose blocks
+//! are allocated, so that no other program can take them. Each new segment is made from a spare, and
 //! [`Log::replenish`](super::Log::replenish) creates new spares while the disk has space. A segment that is no longer
 //! needed can be *recycled* as a spare too.
 //!
-//! Other files of the log may use the reserve too: a Raft snapshot, and the copy that recovery keeps of an interrupted
-//! write. If writing such a file finds the disk full, the log deletes a spare and tries again. It never deletes the
-//! last spare, which is kept for votes and for entries that free space.
+//! If a Raft snapshot or the copy of a torn write finds the disk full, the log deletes a spare and tries again. It
+//! never deletes the last spare, which is kept for votes and for entries that free space. The module `raft` decides
+//! which entries may use the reserve, by the numbers in [`FreeSpace`].
 //!
-//! When a spare is renamed to a segment, its content needs no new blocks, but its new name may: XFS and ext4 extend a
-//! directory by a block. XFS also needs some blocks to punch a hole. For these cases there is the *slack*, a small file
-//! that is deleted when a rename or a hole finds the disk full.
+//! When a spare is renamed to a segment, XFS and ext4 may extend the directory by a block. XFS also needs some blocks
+//! to punch a hole. For these cases there is the *slack*, a small file that is deleted when a rename or a hole finds
+//! the disk full.
 //!
-//! The module `raft` decides which entries may use the reserve, by the numbers in [`FreeSpace`].
-//!
-//! Cost: two segments per node (128 MiB), plus one and a half times the size of the Raft snapshot if that is large.
-//! On file systems that copy on write or cannot preallocate, the reserve may fail to hold its space.
+//! Cost: two segments per node (128 MiB), plus one and a half times the size of the Raft snapshot if that is large. On
+//! file systems that copy on write or cannot preallocate, the reserve may fail to hold its space.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -29,15 +25,13 @@ use super::error::{StorageError, is_full};
 use super::memory::queue::{Memory, Shared};
 use parking_lot::MutexGuard;
 
-/// Minimum number of spares. Only votes and entries without bodies, such as deletions, are meant to use the last one.
+/// The minimum number of spares.
 const RESERVE_SEGMENTS: u64 = 2;
 /// A spare is created only if a 16th of a segment then stays free, as headroom for the file system itself.
 const HEADROOM_DIVISOR: u64 = 16;
 /// The slack has a 64th of the size of a segment: 1 MiB.
 const SLACK_DIVISOR: u64 = 64;
-/// File name of the slack.
 const SLACK: &str = "slack";
-/// Suffix of the file names of spares.
 const SPARE: &str = ".free";
 
 /// Disk space for entries, in bytes.
@@ -51,7 +45,6 @@ pub struct FreeSpace {
     pub all: u64,
 }
 
-/// A step towards a complete reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReserveStep {
     CreateSlack,
@@ -59,30 +52,24 @@ pub enum ReserveStep {
     DeleteSpare,
 }
 
-/// The result of [`Shared::claim_segment_space`].
 pub struct SegmentSpace<'a> {
-    /// The spare from which to make the segment. Without one, the segment must take free bytes of the disk.
+    /// Without a spare, the segment must take free bytes of the disk.
     pub spare: Option<String>,
     /// Keeps a new spare from taking those free bytes first. Drop it when the segment is allocated.
     pub allocation_guard: Option<MutexGuard<'a, ()>>,
 }
 
-/// Unused space, by where it is.
 struct UnusedSpace {
-    /// Free bytes of the disk.
     disk_bytes: u64,
-    /// The number of spares, including those that the writer is turning into segments.
     spares: u64,
-    /// Free bytes of the *active* segment, to which the writer appends.
     active_bytes: u64,
 }
 
-/// The state of the spares at one moment. [`Shared::unused_space`] compares two of these to notice a change.
+/// The state of the spares at one moment.
 #[derive(PartialEq)]
 struct SpareCount {
-    /// The number of spares, including those that the writer is turning into segments.
+    /// Includes the spares that the writer is turning into segments.
     spares: u64,
-    /// While a new spare is being allocated: the free bytes of the disk before the allocation began.
     free_before_allocation: Option<u64>,
 }
 
@@ -93,8 +80,7 @@ impl SpareCount {
     }
 }
 
-/// Do the work. If the disk is full, call `make_room` to free some of the reserve, and try again. `make_room` returns
-/// false if it could free nothing, which ends the attempts.
+/// Do the work. While the disk is full and `make_room` returns true, try again.
 pub fn retry_when_full<T>(make_room: &dyn Fn() -> bool, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         let result = work();
@@ -108,12 +94,11 @@ pub fn retry_when_full<T>(make_room: &dyn Fn() -> bool, mut work: impl FnMut() -
     }
 }
 
-/// Do work that needs only a few blocks. If the disk is full, delete the slack and try again.
+/// Do work that needs only a few blocks.
 pub fn with_slack<T>(disk: &dyn Disk, work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     retry_when_full(&|| disk.remove(SLACK).is_ok(), work)
 }
 
-/// Rename a file. Uses the slack, because the new name may need a block.
 pub fn rename(disk: &dyn Disk, from: &str, to: &str) -> io::Result<()> {
     with_slack(disk, || disk.rename(from, to))
 }
@@ -127,18 +112,16 @@ pub fn allocate(file: &dyn DiskFile, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Whether this is the name of a spare.
 pub fn is_spare(name: &str) -> bool {
     name.ends_with(SPARE)
 }
 
-/// Name of a spare. A spare that is recycled from an old segment keeps that segment's `sequence` number.
+/// A spare that is recycled from an old segment keeps that segment's `sequence`.
 pub fn spare_name(sequence: u32) -> String {
     format!("{sequence:016}{SPARE}")
 }
 
-/// Delete one spare during recovery, when the log has no list of its spares yet. Never deletes the last spare. Returns
-/// whether a spare was deleted.
+/// Like `delete_spare`, for the time when the log has no list of its spares yet.
 pub fn delete_spare_in_recovery(disk: &dyn Disk) -> bool {
     let names = disk.list().unwrap_or_default();
     let spares: Vec<_> = names.iter().filter(|name| is_spare(name)).collect();
@@ -149,8 +132,7 @@ pub fn delete_spare_in_recovery(disk: &dyn Disk) -> bool {
 }
 
 impl Shared {
-    /// The intended number of spares: the minimum, plus one for each whole segment that the next Raft snapshot would
-    /// fill. That snapshot is expected to have one and a half times the size of the last one.
+    /// The minimum, plus one spare for each whole segment that the next Raft snapshot is expected to fill.
     pub(crate) fn spares_wanted(&self) -> usize {
         let last_snapshot_bytes = self.snapshot_bytes.load(Ordering::Relaxed);
         let next_snapshot_bytes = last_snapshot_bytes + last_snapshot_bytes / 2;
@@ -161,7 +143,6 @@ impl Shared {
         self.free_space_after(0)
     }
 
-    /// The space for entries after `freed_bytes` were returned to the file system.
     pub fn free_space_after(&self, freed_bytes: u64) -> FreeSpace {
         let segment_bytes = self.options.segment_bytes;
         let unused = self.unused_space();
@@ -173,13 +154,12 @@ impl Shared {
         let all = empty_segments * segment_bytes + unused.active_bytes;
 
         let reserve_bytes = self.spares_wanted() as u64 * segment_bytes;
-        // `with_reserve` excludes the reserve's last segment. If no empty segment is left, the active segment is that
-        // last segment, so its free bytes are excluded.
+        // If no empty segment is left, the active segment is the reserve's last segment.
         let with_reserve = if empty_segments == 0 { 0 } else { all - segment_bytes };
         FreeSpace { free: all.saturating_sub(reserve_bytes), with_reserve, all }
     }
 
-    /// Measure the unused space. The space of a spare counts exactly once, also while another thread allocates it.
+    /// The space of a spare counts exactly once, also while another thread allocates it.
     fn unused_space(&self) -> UnusedSpace {
         let mut before = SpareCount::of(&self.memory.lock());
         loop {
@@ -198,9 +178,7 @@ impl Shared {
             }
 
             // A spare that is being allocated is not among `spares` yet, so its space must still count as free bytes.
-            // But the allocation has already taken an unknown amount from the disk, at most one segment. For example,
-            // 100 MiB were free before the allocation, and 70 MiB are now. Adding a segment of 64 MiB gives too much,
-            // so the result is limited to the earlier 100 MiB.
+            // But the allocation has already taken an unknown amount from the disk, at most one segment.
             if let Some(free_before_allocation) = after.free_before_allocation {
                 disk_bytes = free_before_allocation.min(disk_bytes + self.options.segment_bytes);
             }
@@ -208,13 +186,12 @@ impl Shared {
         }
     }
 
-    /// Bytes that a Raft snapshot may use: the free space, and the reserve except for its last segment.
     pub fn space_for_snapshot(&self) -> u64 {
         let spares = self.memory.lock().spares.len() as u64;
         self.disk.free_bytes().unwrap_or(0) + spares.saturating_sub(1) * self.options.segment_bytes
     }
 
-    /// Delete one spare to free its space, but never the last one. Returns whether a spare was deleted.
+    /// Delete one spare, but never the last one. Returns whether a spare was deleted.
     pub(crate) fn delete_spare(&self) -> bool {
         let spare = {
             let mut memory = self.memory.lock();
@@ -229,7 +206,6 @@ impl Shared {
         removed.is_ok()
     }
 
-    /// Complete the reserve as far as the disk has space, and delete surplus spares.
     pub fn replenish(&self) -> Result<(), StorageError> {
         while let Some(step) = self.next_reserve_step() {
             let done = match step {
@@ -249,8 +225,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The next step towards a complete reserve, if the disk has space for it. Cheap, because it is called many times a
-    /// second.
+    /// Must be cheap, because it is called many times a second.
     pub(crate) fn next_reserve_step(&self) -> Option<ReserveStep> {
         let free_bytes = || self.disk.free_bytes().unwrap_or(0);
         let segment_bytes = self.options.segment_bytes;
@@ -259,7 +234,6 @@ impl Shared {
         let spares = self.memory.lock().spares.len();
         let wanted = self.spares_wanted();
 
-        // The slack may take at most half of the free bytes, and a spare must leave the headroom free.
         let has_room_for_slack = || free_bytes() >= 2 * slack_bytes;
         let has_room_for_spare = || free_bytes() >= segment_bytes + segment_bytes / HEADROOM_DIVISOR;
 
@@ -281,7 +255,6 @@ impl Shared {
         created.map_err(|e| self.disk.io_error("allocate", SLACK, e))
     }
 
-    /// Claim the space for the next segment: a spare, or else the right to allocate free bytes of the disk.
     pub(crate) fn claim_segment_space(&self) -> SegmentSpace<'_> {
         if let Some(spare) = self.claim_spare() {
             return SegmentSpace { spare: Some(spare), allocation_guard: None };
@@ -291,7 +264,7 @@ impl Shared {
         SegmentSpace { spare: self.claim_spare(), allocation_guard: Some(guard) }
     }
 
-    /// Remove a spare from the list. It still counts as unused space until the writer has made it a segment.
+    /// The spare still counts as unused space until the writer has made it a segment.
     fn claim_spare(&self) -> Option<String> {
         let mut memory = self.memory.lock();
         let spare = memory.spares.pop()?;
@@ -299,8 +272,8 @@ impl Shared {
         Some(spare)
     }
 
-    /// A name for a new spare. Numbers are tried from the highest downwards, because recycled segments use the low
-    /// numbers. Listing the directory instead would take long in a large log.
+    /// Numbers are tried from the highest downwards, because recycled segments use the low numbers. Listing the
+    /// directory instead would take long in a large log.
     fn unused_spare_name(&self) -> Result<String, StorageError> {
         let mut sequence = u32::MAX;
         loop {
@@ -313,7 +286,7 @@ impl Shared {
         }
     }
 
-    /// Add a spare to the reserve. `make` allocates the file, and returns its name, or `None` if it has made no spare.
+    /// `make` allocates the file, and returns its name, or `None` if it has made no spare.
     pub(crate) fn add_spare<E>(&self, make: impl FnOnce() -> Result<Option<String>, E>) -> Result<(), E> {
         let _one_at_a_time = self.allocation_lock.lock();
         // `unused_space` needs this value while `make` runs.
@@ -330,7 +303,6 @@ impl Shared {
         Ok(())
     }
 
-    /// Create the file of a new spare, and return its name.
     fn create_spare(&self) -> Result<String, StorageError> {
         let name = self.unused_spare_name()?;
         let temporary = format!("{name}.tmp");
@@ -344,7 +316,6 @@ impl Shared {
         Ok(name)
     }
 
-    /// Allocate the blocks of a new spare durably, and only then give the file its final name.
     fn complete_spare(&self, file: &dyn DiskFile, temporary: &str, name: &str) -> Result<(), StorageError> {
         let disk = &self.disk;
         file.preallocate(self.options.segment_bytes).map_err(|e| disk.io_error("allocate", temporary, e))?;

@@ -1,13 +1,11 @@
-//! Damage for tests: flips bits in the files of a real log directory. Only the damaged byte is written, and not the
-//! whole file, because a running node may be writing to the same file. Simulated disks have
-//! [`flip_bit`](super::simulated::SimulatedDisk::flip_bit) instead.
+//! Damage for tests: flips bits in the files of a real log directory. Only the damaged byte is written, because a
+//! running node may be writing to the same file.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Damage each occurrence of `bytes` in the segments of a log. The flipped bit is in the fourth byte of the occurrence,
-/// so `bytes` must have at least four.
+/// Damage each occurrence of `bytes` in the segments of a log. `bytes` must have at least four bytes.
 pub fn damage_bytes(log: &Path, bytes: &[u8]) {
     flip_at(log, bytes, |_content, found_at| found_at + 3);
 }
@@ -33,8 +31,8 @@ pub fn damage_snapshot(log: &Path) {
     flip(&newest, &content, content.len() / 2);
 }
 
-/// Flip a bit for each occurrence of `bytes` in the segments, and panic if there is none. `at` returns the position to
-/// flip, given the content of a file and the position of the occurrence.
+/// `at` returns the position to flip, given the content of a file and the position of an occurrence. Panics if there is
+/// no occurrence.
 fn flip_at(log: &Path, bytes: &[u8], at: impl Fn(&[u8], usize) -> usize) {
     let mut found = 0;
     for entry in fs::read_dir(log).unwrap() {
@@ -51,16 +49,13 @@ fn flip_at(log: &Path, bytes: &[u8], at: impl Fn(&[u8], usize) -> usize) {
     assert!(found > 0, "{} does not contain these bytes", log.display());
 }
 
-/// Flip one bit of the byte at `position`. `content` is what the file contains.
 fn flip(path: &Path, content: &[u8], position: usize) {
     let file = File::options().write(true).open(path).unwrap();
     file.write_all_at(&[content[position] ^ 0b100], position as u64).unwrap();
 }
 
-/// The positions at which `bytes` occur in `content`.
-///
-/// Tests search whole segments with this function, which would be slow without optimization. This crate is optimized
-/// in test builds, but the crate of the tests is not. So the function is here, and is never inlined into the tests.
+/// Tests search whole segments with this function. This crate is optimized in test builds, but the crate of the tests
+/// is not. So the function is here, and is never inlined into the tests.
 #[inline(never)]
 pub fn occurrences(content: &[u8], bytes: &[u8]) -> Vec<usize> {
     (0..content.len()).filter(|at| content[*at] == bytes[0] && content[*at..].starts_with(bytes)).collect()

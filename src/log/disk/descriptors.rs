@@ -1,11 +1,8 @@
 //! Limits the number of open file descriptors of the log.
 //!
-//! A terabyte has 16,000 segments, which may be more files than a process can open. So the log *releases* each segment
-//! that is full: it closes the file and remembers the path. A later read opens the file again, and puts the descriptor
-//! into a [`Pool`] for further reads. When the pool is full, it drops its oldest descriptor.
-//!
-//! A released file can be opened again only under its remembered path. So before the log renames or removes such a
-//! file, it calls [`Descriptor::keep_open`], which ends the release.
+//! A terabyte has 16,000 segments, which may be more files than a process can open. So the log *releases* each sealed
+//! segment: it closes the file and remembers the path. A later read opens the file again, and puts the descriptor into
+//! a [`Pool`] for further reads. Before the log renames or removes such a file, it calls [`Descriptor::keep_open`].
 
 use keelfs_base::limits::within_open_files;
 use parking_lot::Mutex;
@@ -20,7 +17,7 @@ pub const POOL_FILES_MAX: usize = 256;
 /// The pool also takes at most a 16th of the process's limit on open files.
 const POOL_LIMIT_DIVISOR: usize = 16;
 
-/// Holds the descriptors of the released files that were opened again most recently. Clones share the pool.
+/// The descriptors of the released files that were opened again most recently. Clones share the pool.
 #[derive(Clone, Default)]
 pub struct Pool {
     /// Newest first.
@@ -39,7 +36,6 @@ impl Pool {
     }
 }
 
-/// A file that is either held open, or released and opened on demand.
 pub struct Descriptor {
     pool: Pool,
     handle: Mutex<Handle>,
@@ -47,8 +43,8 @@ pub struct Descriptor {
 
 enum Handle {
     Open(Arc<File>),
-    /// The file is opened at `path` on demand. `file` refers to the descriptor that was opened last. That descriptor
-    /// closes as soon as neither the pool nor a running read holds it.
+    /// `file` is the descriptor that was opened last. It closes as soon as neither the pool nor a running read holds
+    /// it.
     Released {
         path: PathBuf,
         file: Weak<File>,
@@ -60,7 +56,6 @@ impl Descriptor {
         Descriptor { pool: pool.clone(), handle: Mutex::new(Handle::Open(Arc::new(file))) }
     }
 
-    /// The open file. A released file is opened again if necessary.
     pub fn file(&self) -> io::Result<Arc<File>> {
         match &mut *self.handle.lock() {
             Handle::Open(file) => Ok(file.clone()),
@@ -76,7 +71,7 @@ impl Descriptor {
         }
     }
 
-    /// The metadata of the file. A released file is not opened for this.
+    /// A released file is not opened for this.
     pub fn metadata(&self) -> io::Result<Metadata> {
         match &*self.handle.lock() {
             Handle::Open(file) => file.metadata(),
@@ -84,13 +79,12 @@ impl Descriptor {
         }
     }
 
-    /// Stop holding the file open. Later uses open it at `path`.
     pub fn release(&self, path: PathBuf) {
         *self.handle.lock() = Handle::Released { path, file: Weak::new() };
     }
 
-    /// Hold the file open from now on, so that it stays readable without its name. The descriptor leaves the pool:
-    /// there it would outlive this value, and so keep the space of a removed file allocated.
+    /// The descriptor leaves the pool: there it would outlive this value, and so keep the space of a removed file
+    /// allocated.
     pub fn keep_open(&self) -> io::Result<()> {
         let file = self.file()?;
         self.pool.remove(&file);

@@ -1,7 +1,7 @@
 //! The lock that admits one process per data directory.
 //!
-//! Two nodes on one directory would overwrite each other's records. So a node holds an exclusive `flock` on the file
-//! `lock`, and writes its process id there, which a second process names in its error.
+//! A node holds an exclusive `flock` on the file `lock`, and writes its process id there, which a second process names
+//! in its error.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
@@ -18,12 +18,12 @@ const PID_BYTES: usize = 20;
 /// Holds the lock on a data directory until it is dropped or the process ends in any way.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    /// The locked file. `None`: a reader has found no file to lock.
+    /// `None`: a reader has found no file to lock.
     _file: Option<File>,
 }
 
 impl DirectoryLock {
-    /// Lock `directory`, which must exist. The error `InUse` names the process that holds the lock.
+    /// Lock `directory`, which must exist.
     pub fn acquire(directory: &Path) -> Result<DirectoryLock, StorageError> {
         let path = directory.join("lock");
         let io = |operation, source| StorageError::Io { operation, file: path.display().to_string(), source };
@@ -61,8 +61,7 @@ impl DirectoryLock {
     }
 }
 
-/// The error for a directory that another process has locked. It names the process id in the file. Readers write no id,
-/// so if a reader holds the lock, the id is that of the last process that held the lock exclusively.
+/// Readers write no id, so if a reader holds the lock, the error names the last process that held the lock exclusively.
 fn in_use(directory: &Path, file: &mut File) -> StorageError {
     let mut holder = String::new();
     // The process id is only a help for the operator, so read errors are ignored.

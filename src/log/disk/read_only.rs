@@ -1,8 +1,7 @@
 //! A read-only view of a directory of the host: writes stay in memory.
 //!
-//! Opening a log writes to it: recovery cuts off a write that a crash has interrupted, and writes the last records
-//! again to be sure that they are durable. A tool that only inspects the log of a stopped node must change nothing, so
-//! it opens the log on a [`ReadOnlyDisk`]. The tool sees what the node would see, and no byte on the real disk changes.
+//! Recovery writes to a log, but a tool that only inspects the log of a stopped node must change nothing. On a
+//! [`ReadOnlyDisk`], the tool sees what the node would see.
 //!
 //! Cost: each file that recovery writes to, usually only the last segment, is kept in memory.
 
@@ -15,14 +14,12 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A directory, with all changes to it in memory.
 pub struct ReadOnlyDisk {
     directory: PathBuf,
     names: Mutex<BTreeMap<String, Arc<ReadOnlyFile>>>,
 }
 
 impl ReadOnlyDisk {
-    /// Open `directory`. Its files are opened when they are needed.
     pub fn open(directory: &Path) -> io::Result<ReadOnlyDisk> {
         let mut names = BTreeMap::new();
         for entry in std::fs::read_dir(directory)? {
@@ -71,7 +68,7 @@ impl Disk for ReadOnlyDisk {
         Ok(())
     }
 
-    /// Reports no free space, so that the log does not create its reserve files, which would be kept in memory.
+    /// Reports no free space, so that the log creates no reserve, which would be kept in memory.
     fn free_bytes(&self) -> io::Result<u64> {
         Ok(0)
     }
@@ -81,15 +78,14 @@ impl Disk for ReadOnlyDisk {
     }
 }
 
-/// A file of a [`ReadOnlyDisk`]. The first change copies the whole file into memory.
+/// The first change copies the whole file into memory.
 struct ReadOnlyFile {
     content: Mutex<Content>,
 }
 
 enum Content {
-    /// The file is unchanged, at this path. Each use opens it, because there may be more segments than descriptors.
+    /// Each use opens the file, because there may be more segments than descriptors.
     OnDisk(PathBuf),
-    /// The file was changed or created.
     InMemory(Vec<u8>),
 }
 
@@ -100,7 +96,6 @@ impl ReadOnlyFile {
 }
 
 impl Content {
-    /// The content for a change. It is kept in memory from now on, and extended to at least `length_min` bytes.
     fn bytes_mut(&mut self, length_min: usize) -> io::Result<&mut Vec<u8>> {
         if let Content::OnDisk(path) = self {
             let file = File::open(path)?;
@@ -172,7 +167,6 @@ impl DiskFile for ReadOnlyFile {
 
     fn allocated(&self) -> io::Result<u64> {
         match &*self.content.lock() {
-            // `st_blocks` counts units of 512 bytes.
             Content::OnDisk(path) => Ok(File::open(path)?.metadata()?.blocks() * 512),
             Content::InMemory(bytes) => Ok(bytes.len() as u64),
         }

@@ -1,7 +1,4 @@
 //! The [`Disk`] of a running node: a directory of the host.
-//!
-//! The log reaches its files only through the trait [`Disk`], so that tests can substitute a disk that loses power.
-//! Here each method is a plain operation on the directory. [`RealFile`] has the operations on an open file.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -17,14 +14,9 @@ use super::descriptors::{Descriptor, Pool};
 use super::real_file::RealFile;
 use super::{Disk, DiskFile};
 
-/// A directory of the host.
-///
-/// The thread that runs a node's tasks must never wait for the disk. So methods that may wait first call
-/// [`before_disk`], which in debug builds reports a call on that thread.
+/// Methods that may wait for the disk first call [`before_disk`].
 pub struct RealDisk {
     directory: Arc<Path>,
-    /// A log may have more files than a process can open. So it [releases](DiskFile::release) full segments: they are
-    /// closed, and opened again for a read. The pool keeps the most recently reopened ones open for further reads.
     pool: Pool,
 }
 
@@ -87,8 +79,7 @@ impl Disk for RealDisk {
     }
 
     fn cached_length(&self, name: &str) -> io::Result<u64> {
-        // The cache is the kernel's. This method is for files that are checked so often that the kernel has their
-        // metadata in memory. So it is not expected to wait for the disk, and does not call `before_disk`.
+        // This is not expected to wait for the disk, so it does not call `before_disk`.
         Ok(self.directory.join(name).metadata()?.len())
     }
 
@@ -105,8 +96,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// Whether the file system has run out of inodes, and so can create no file even with free blocks. A file system
-/// without a limit on inodes, such as btrfs, reports a total of 0.
+/// A file system without a limit on inodes, such as btrfs, reports a total of 0.
 pub fn lacks_inodes(disk: &StatVfs) -> bool {
     disk.f_files > 0 && disk.f_favail == 0
 }

@@ -1,11 +1,10 @@
-//! An open file of the log, in a directory of the host. [`DiskFile`] says what each operation promises.
+//! An open file of the log, in a directory of the host.
 //!
 //! File systems differ in what they support, so three operations have a substitute. Without `fallocate`, only the
-//! length is set. Without holes, zeros are written. Without *direct reads*, which bypass the page cache to find damage
-//! on the disk, the range is dropped from the page cache, and read normally.
+//! length is set. Without holes, zeros are written. Without direct reads, the range is dropped from the page cache, and
+//! read normally.
 //!
-//! The thread that runs a node's tasks must never wait for the disk. In debug builds, [`before_disk`] reports a call on
-//! that thread. The methods that only ask for a file's metadata do not make this check.
+//! The methods that only ask for a file's metadata do not call [`before_disk`].
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -24,7 +23,7 @@ use rustix::fs::{FallocateFlags, fallocate, fdatasync};
 use super::DiskFile;
 use super::descriptors::Descriptor;
 
-/// Maximum number of slices in one vectored write (`IOV_MAX`).
+/// `IOV_MAX`.
 const SLICES_MAX: usize = 1024;
 /// Alignment of offsets, lengths and addresses of direct reads. It suffices for all disks.
 const DIRECT_ALIGN: usize = 4096;
@@ -33,11 +32,8 @@ const PAGE_BYTES_MAX: u64 = 64 << 10;
 /// ZFS counts the new blocks of a file some seconds late. This long after a change, the count is taken as final.
 const SETTLED_AFTER: Duration = Duration::from_secs(60);
 
-/// An open file of a [`RealDisk`](super::RealDisk).
 pub(super) struct RealFile {
     pub(super) directory: Arc<Path>,
-    /// A log may have more files than a process can open. So after `release`, and until `keep_open`, the file may be
-    /// closed between uses. `descriptor.file()` then opens it again, and so can fail.
     pub(super) descriptor: Descriptor,
     /// The cached result of [`DiskFile::allocated`]. Each `df` on a mount asks for it for all segments, so it is kept
     /// until the file changes.
@@ -48,7 +44,6 @@ impl DiskFile for RealFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
         before_disk();
         self.change_blocks(|file| match fallocate(file, FallocateFlags::empty(), 0, bytes) {
-            // Without fallocate, only the length is set. The file then gets its blocks as they are written.
             Err(rustix::io::Errno::OPNOTSUPP) if file.metadata()?.len() < bytes => file.set_len(bytes),
             Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
             other => Ok(other?),
@@ -95,8 +90,7 @@ impl DiskFile for RealFile {
     fn read_past_cache(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         before_disk();
         match self.read_directly(offset, buffer) {
-            // EIO is the disk's own answer. Any other error may mean that the file system has no direct reads. Then
-            // drop the range from the page cache, and read it normally.
+            // EIO is the disk's own answer. Any other error may mean that the file system has no direct reads.
             Err(error) if error.raw_os_error() != Some(libc::EIO) => {
                 // The kernel drops only the pages that lie wholly in the range, so widen it to whole pages.
                 let start = offset - offset % PAGE_BYTES_MAX;
@@ -119,9 +113,7 @@ impl DiskFile for RealFile {
             return Ok(bytes);
         }
         let metadata = self.descriptor.metadata()?;
-        // `st_blocks` counts units of 512 bytes.
         let bytes = metadata.blocks() * 512;
-        // Soon after a change, the file system may still update the count of blocks, so the count is not cached yet.
         let is_settled = metadata.modified()?.elapsed().is_ok_and(|age| age > SETTLED_AFTER);
         if is_settled {
             *known = Some(bytes);
@@ -149,28 +141,25 @@ impl DiskFile for RealFile {
     }
 }
 
-/// This range, widened to the alignment of direct reads.
 fn aligned_range(offset: u64, length: usize) -> Range<u64> {
     let align = DIRECT_ALIGN as u64;
     offset - offset % align..(offset + length as u64).next_multiple_of(align)
 }
 
 impl RealFile {
-    /// Run a call that may change the blocks of the file, and clear the cached result of `allocated`.
     fn change_blocks<T>(&self, call: impl FnOnce(&File) -> io::Result<T>) -> io::Result<T> {
         let result = call(&*self.descriptor.file()?);
         *self.allocated.lock() = None;
         result
     }
 
-    /// Read with `O_DIRECT`. The usual descriptor must not have that flag, because the log is written through the page
-    /// cache. So this opens the file a second time, through `/proc`, which works even if the file has lost its name.
+    /// The usual descriptor must not have `O_DIRECT`, because the log is written through the page cache. So this opens
+    /// the file a second time, through `/proc`, which works even if the file has lost its name.
     fn read_directly(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let buffered = self.descriptor.file()?;
         let path = format!("/proc/self/fd/{}", buffered.as_raw_fd());
         let file = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(path)?;
 
-        // The range in the file and the address in memory must both be aligned.
         let range = aligned_range(offset, buffer.len());
         let range_bytes = (range.end - range.start) as usize;
         let mut memory = vec![0; range_bytes + DIRECT_ALIGN];
@@ -193,8 +182,7 @@ impl RealFile {
         Ok(())
     }
 
-    /// The substitute for a hole where the file system supports none. It frees no space, but the range reads as zeros,
-    /// as [`DiskFile::punch_hole`] promises. The log recognizes a freed body by those zeros.
+    /// This substitute for a hole frees no space, but the log recognizes a freed body by its zeros.
     fn write_zeros(&self, offset: u64, bytes: u64) -> io::Result<()> {
         let zeros = [0; 64 << 10];
         let mut done = 0;

@@ -1,19 +1,12 @@
-//! Compaction: rewrites the live bodies of segments that are mostly dead, so that these segments can be removed.
+//! Compaction: rewrites the live bodies of unused segments that are mostly dead, so that these segments can be removed.
 //!
-//! The log consists of files, the *segments*, and a *body* is the file data in a log entry. A body is *live* while it
-//! is in use, and *dead* afterwards. A large dead body is freed in place, by punching a hole. Small dead bodies keep
-//! their blocks as long as anything in their segment is live.
-//!
-//! For example, a segment of 64 MiB holds thousands of small files, and all but one are deleted. Compaction reads and
-//! verifies the live bodies of such a segment, and appends them to the log as *imports*: records with a body but no
-//! entry. The log's index in memory then points to the new copies. When these are durable, the old segment is removed.
-//!
-//! Only *unused* segments are compacted: those that hold no entry of the Raft log any more.
+//! Small dead bodies get no holes, so they keep their blocks as long as anything in their segment is live. Compaction
+//! verifies the live bodies, and appends them to the log as imports. When these are durable, the old segment is
+//! removed.
 //!
 //! One call writes a bounded number of bytes, and queues only some of them at a time, so that appends are not delayed
 //! much. It starts with the segments that have the fewest live bytes, because they free the most space per written byte
-//! (Rosenblum and Ousterhout, "The Design and Implementation of a Log-Structured File System", section 3.5, discusses
-//! the trade-off).
+//! (Rosenblum and Ousterhout, "The Design and Implementation of a Log-Structured File System", section 3.5).
 //!
 //! If the disk is nearly full, users who delete files are waiting for the space. Then a segment is compacted as soon as
 //! an eighth of it is dead, although each freed byte may cost seven written ones.
@@ -36,33 +29,26 @@ use keelfs_base::limits::BODY_BYTES_MAX;
 
 /// Live bytes that one call rewrites at most, unless its first segment alone has more.
 const ROUND_BYTES_MAX: u64 = 32 << 20;
-/// Bytes that are read and queued at a time.
 const CHUNK_BYTES: usize = 1 << 20;
 /// Less than a 256th of a segment is never worth freeing, however few bytes are live.
 const GAIN_DIVISOR: u64 = 256;
-/// The disk is nearly full if it has space for fewer segments than this.
 const NEARLY_FULL_SEGMENTS: u64 = 2;
-/// On a nearly full disk, a segment is also compacted if an eighth of it is dead, however much is live.
 const GAIN_DIVISOR_WHEN_NEARLY_FULL: u64 = 8;
-/// On a nearly full disk, that dead eighth must also amount to this many bytes, which matters for small segments.
-///
 /// Each segment ends with empty space, where the next record did not fit: up to about one largest body. That space
-/// counts as dead, but compaction cannot gain it, because new segments end in the same way. This limit is above it.
+/// counts as dead, but compaction cannot gain it, because new segments end in the same way. This limit is above it,
+/// which matters for small segments.
 const GAIN_BYTES_WHEN_NEARLY_FULL: u64 = 2 * BODY_BYTES_MAX as u64;
 
 /// How eagerly segments are compacted. The value is the number of live bytes that may be written to free a dead byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compaction {
-    /// The normal case.
     Cheap = 1,
     /// For a disk that has little else to do.
     Thorough = 3,
 }
 
-/// Why a call of [`Log::compact`] has ended.
 #[derive(PartialEq, Eq)]
 pub(super) enum Stopped {
-    /// Nothing more is worth compacting.
     Finished,
     /// The disk has no space for the next segment's live bodies.
     OutOfSpace,
@@ -70,22 +56,19 @@ pub(super) enum Stopped {
     AtLimit,
 }
 
-/// A live body that is to be rewritten.
 struct BodyToMove {
     index: u64,
     from: BodyPosition,
     content: Bytes,
 }
 
-/// A segment that compaction could free.
 struct Candidate {
     segment: Arc<Segment>,
-    /// The bytes that compaction would write: the live records, and their rows in the new segment's table of contents.
+    /// The bytes that compaction would write: the live records and their rows.
     live_bytes: u64,
 }
 
 impl Log {
-    /// Compact some of these segments.
     pub(super) fn compact(&self, unused: UnusedSegments, compaction: Compaction) -> Result<Stopped, StorageError> {
         let mut written = 0;
         for Candidate { segment, live_bytes } in self.shared.worth_compacting(unused, compaction) {
@@ -103,8 +86,8 @@ impl Log {
                 other => other?,
             }
 
-            // On a full disk, the next candidate may need the space of the emptied segment, so remove that segment now.
-            // Drop it first: its file can join the log's reserve of empty segments only if nothing else refers to it.
+            // On a full disk, the next candidate may need the space of the emptied segment. Drop the segment first: its
+            // file can become a spare only if nothing else refers to it.
             drop(segment);
             let is_disk_full = self.shared.free_space().free == 0;
             if is_disk_full {
@@ -114,10 +97,9 @@ impl Log {
         Ok(Stopped::Finished)
     }
 
-    /// Rewrite all live bodies of a segment; they are durable on return. The bytes of each finished chunk are added to
-    /// `written`, so they count even if a later chunk fails.
+    /// The moved bodies are durable on return. The bytes of each finished chunk are added to `written`, so they count
+    /// even if a later chunk fails.
     fn move_live_bodies(&self, segment: &Arc<Segment>, written: &mut u64) -> Result<(), StorageError> {
-        // Each row of the segment's table of contents describes one record.
         let mut rows = readable_rows(segment)?.into_iter().peekable();
         while rows.peek().is_some() {
             let chunk = self.shared.read_live_chunk(segment, &mut rows)?;
@@ -143,27 +125,23 @@ fn queue_moves(memory: &mut Memory, bodies: Vec<BodyToMove>) {
 }
 
 impl Shared {
-    /// Whether there is space to rewrite `live_bytes`, with a margin of a quarter.
-    ///
-    /// The log keeps a reserve of empty segments for a full disk. The last of them is the *last resort*, in which the
-    /// node must still be able to store its votes. So compaction may take only a part of the last resort. It cannot
-    /// count on winning that space back: a compacted segment with holes frees fewer bytes than a new segment needs.
+    /// The reserve's last segment is the *last resort*, in which the node must still be able to store its votes. So
+    /// compaction may take only a part of it. It cannot count on winning that space back: a compacted segment with
+    /// holes frees fewer bytes than a new segment needs.
     fn has_space_for(&self, live_bytes: u64) -> bool {
         let space = self.free_space();
         let segment_bytes = self.options.segment_bytes;
         let active_free_bytes = self.memory.lock().active_free_bytes;
         let needed = live_bytes + live_bytes / 4;
 
-        // The plain case. `with_reserve` is all space for entries except for the last resort.
         let avoids_last_resort = needed <= space.with_reserve;
-        // The writer may already be appending to the last resort. A quarter of that *active* segment must stay free.
+        // The writer may already be appending to the last resort.
         let fits_well_in_active_segment = needed + segment_bytes / 4 <= active_free_bytes;
-        // The last resort may still be empty; `all` includes it. Compaction may then take a quarter of it.
+        // The last resort may still be empty.
         let takes_little_of_last_resort = needed <= segment_bytes / 4 && space.all >= segment_bytes;
         avoids_last_resort || fits_well_in_active_segment || takes_little_of_last_resort
     }
 
-    /// Read the live bodies of the next rows, until these bodies have [`CHUNK_BYTES`] or the rows end.
     fn read_live_chunk(
         &self,
         segment: &Segment,
@@ -181,8 +159,6 @@ impl Shared {
         Ok(chunk)
     }
 
-    /// Read and verify the body of this record. `None` unless the body is live, which it is as long as the log's index
-    /// points to this record.
     fn read_if_live(&self, segment: &Segment, row: &SealRow) -> Result<Option<BodyToMove>, StorageError> {
         let kind = match row.kind {
             // The index lists a repaired entry like any other entry.
@@ -200,7 +176,6 @@ impl Shared {
         Ok(Some(BodyToMove { index, from, content }))
     }
 
-    /// The unused segments that are worth compacting, in ascending order of their live bytes.
     fn worth_compacting(&self, unused: UnusedSegments, compaction: Compaction) -> Vec<Candidate> {
         let mut candidates = self.candidates(unused);
         let is_nearly_full = self.free_space().free < NEARLY_FULL_SEGMENTS * self.options.segment_bytes;
@@ -220,8 +195,7 @@ impl Shared {
         // One more than the highest entry index in the segments that the loop has passed.
         let mut older_end = 0;
         for (sequence, segment) in memory.segments.iter().filter(|(_, segment)| unused.contains(segment)) {
-            // Suppose that segment 7 holds entry 42, and segment 8 the record that truncates this entry. Segment 8 must
-            // stay as long as segment 7 does, or a restart would find entry 42 again. So compacting 8 frees nothing.
+            // A segment that truncates entries of an older segment must stay, so compacting it frees nothing.
             let is_removable = !segment.bounds.truncates_below(older_end);
             older_end = older_end.max(segment.bounds.entries_end());
 
@@ -235,7 +209,6 @@ impl Shared {
 }
 
 impl Candidate {
-    /// The bytes that compaction would gain.
     fn dead_bytes(&self) -> u64 {
         let allocated_bytes = self.segment.file.allocated().unwrap_or(self.segment.header.bytes);
         allocated_bytes.saturating_sub(self.live_bytes)
@@ -247,7 +220,6 @@ impl Candidate {
         (self.live_bytes / written_per_freed_byte_max).max(self.segment.header.bytes / GAIN_DIVISOR)
     }
 
-    /// On a nearly full disk, this gain suffices too, however much is live.
     fn gain_min_when_nearly_full(&self) -> u64 {
         GAIN_BYTES_WHEN_NEARLY_FULL.max(self.segment.header.bytes / GAIN_DIVISOR_WHEN_NEARLY_FULL)
     }

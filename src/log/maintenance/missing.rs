@@ -1,11 +1,7 @@
 //! Finds files that somebody has deleted while the log is open.
 //!
-//! For example, an operator needs space, and deletes or empties the large files in a directory called `log`. The log
-//! keeps the *active* segment open, to which it appends, and seldom reads the full, *sealed* segments. So the node
-//! keeps running, and may notice nothing until its next start.
-//!
-//! The search does not block the log. So the log itself may remove files during the search, and those files must not
-//! be reported.
+//! The log keeps the active segment open, and seldom reads the sealed ones. So the node keeps running, and might find
+//! the loss only at its next start. The search does not block the log, which may remove files itself meanwhile.
 //!
 //! Cost: one `stat` for each segment, so 16,000 for a terabyte.
 
@@ -24,9 +20,8 @@ impl Log {
         let segments: Vec<Arc<Segment>> = self.shared.memory.lock().segments.values().cloned().collect();
         for segment in segments {
             let Some(loss) = self.loss_of(&segment)? else { continue };
-            // The log may have removed the segment itself since the list was taken. It does so only after it has taken
-            // the segment out of `memory.segments`. So if the segment is still there, somebody else has caused the
-            // loss.
+            // The log takes a segment out of `memory.segments` before it removes the file. So if the segment is still
+            // there, somebody else has caused the loss.
             let is_in_use = self.shared.memory.lock().segments.contains_key(&segment.header.sequence);
             if is_in_use {
                 return Ok(Some(format!("{} {}", segment.path, loss.description())));
@@ -41,17 +36,14 @@ impl Log {
         Ok(None)
     }
 
-    /// Check whether the file of this segment is lost.
     fn loss_of(&self, segment: &Segment) -> Result<Option<Loss>, StorageError> {
         let sequence = segment.header.sequence;
         let is_active = {
             let memory = self.shared.memory.lock();
-            // Sealing writes at the end of the file, which restores the length of a truncated file. So the writer
-            // checks each file before that write, and records any loss in `lost_before_seal`.
+            // Sealing restores the length of a truncated file, so the writer has checked before.
             if let Some(loss) = memory.lost_before_seal.get(&sequence) {
                 return Ok(Some(*loss));
             }
-            // All older segments are sealed.
             sequence >= memory.active
         };
         // Somebody may also have replaced the file by a copy. For the active segment that is a loss, because the writer
@@ -64,8 +56,7 @@ impl Log {
         loss.map_err(|error| segment.io("find", error))
     }
 
-    /// Whether all Raft snapshot files are missing or empty, although the log needs a snapshot because its first
-    /// entries are purged.
+    /// Whether all Raft snapshot files are missing or empty, although entries are purged.
     fn lacks_snapshot(&self) -> Result<bool, StorageError> {
         if self.state().last_purged.is_none() {
             return Ok(false);
@@ -74,7 +65,6 @@ impl Log {
         let names = disk.list().map_err(|error| disk.io_error("list", "", error))?;
         for name in names.iter().filter(|name| is_snapshot(name)) {
             match disk.cached_length(name) {
-                // Emptied.
                 Ok(0) => {}
                 Ok(_) => return Ok(false),
                 // Removed since the listing.

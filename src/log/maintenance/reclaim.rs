@@ -1,26 +1,14 @@
-//! Frees the disk space of dead data: removes segments that are no longer needed, and punches holes for dead bodies.
+//! Frees the disk space of dead bodies.
 //!
-//! The log is also where the contents of files are stored: a write puts its data into the *body* of an entry. So a body
-//! stays when its entry is *purged*, that is, replaced by a Raft snapshot. The log also has *imports*: bodies that were
-//! stored without their entries, such as copies from a peer.
-//!
-//! Such a body is *live* while the state refers to it, and *dead* afterwards. For example, a user deletes a file whose
-//! 1 MiB is the body of the purged entry 41. The caller's function `is_live` then returns false for 41. A *reclaim*
-//! removes the body from the log's index in memory. It then punches a hole in the body's place, or removes the whole
+//! A *reclaim* removes a dead body from the index. It then punches a hole in the body's place, or removes the whole
 //! segment if nothing else in it is needed. Only large bodies get holes; compaction frees the space of small ones.
 //!
-//! The body of a *truncated* entry, which Raft has removed from the end of the log, is dead too.
+//! A purge or a truncation takes effect in memory at once, but no space may be freed before its record is durable.
+//! Otherwise a crash could bring an entry back into the Raft log, with a hole for its body. So a reclaim first notes
+//! what it may free, in a [`Cutoff`], and waits until everything that was queued at that moment is durable.
 //!
-//! A purge or a truncation takes effect in memory at once, but its record is only queued for the writer. No space may
-//! be freed before that record is durable. Otherwise this could happen:
-//!
-//! 1. Entry 41 is purged in memory, and its body is dead.
-//! 2. A hole is punched in the place of that body.
-//! 3. A crash loses the record of the purge. Entry 41 is in the Raft log again, but its body is gone.
-//!
-//! So a reclaim first notes what it may free, in a [`Cutoff`]. It then waits until everything that was queued at that
-//! moment is durable, and only then frees space. The work runs in the thread of the caller. It holds the lock of
-//! [`Memory`], which appends need too, only for a limited number of bodies at a time.
+//! The work runs in the thread of the caller. It holds the lock of [`Memory`], which appends need too, only for a
+//! limited number of bodies at a time.
 //!
 //! No record says where holes are. If a large body fails its checksums and reads as zeros, it counts as reclaimed.
 
@@ -37,23 +25,21 @@ const STEP_BODIES: usize = 1024;
 /// How much of a body is read to tell it from a hole.
 const PROBE_BYTES: u32 = 4096;
 
-/// What one reclaim may free, as soon as everything that was queued at the time of the cutoff is durable.
+/// What one reclaim may free.
 struct Cutoff {
     /// The index after the last purged entry. Only bodies below this index may be dead.
     purged_next: u64,
-    /// The segments that hold no entry of the Raft log.
     unused: UnusedSegments,
-    /// The sequence number of the *active* segment, to which the writer appends. Holes are punched only in older ones.
-    /// Recovery verifies the last bodies of the active segment, and would take a hole there for an interrupted write.
+    /// The sequence of the active segment. Holes are punched only in older ones. Recovery verifies the last bodies of
+    /// the active segment, and would take a hole there for a torn write.
     active: u32,
     /// The bodies that were known to be dead already, such as those of truncated entries.
     dead: Vec<Position>,
 }
 
 impl Log {
-    /// Free the space of the dead bodies up to the last purged entry: remove whole segments, punch holes, and compact
-    /// segments that are mostly dead. Waits until everything that is queued is durable; appends continue in the
-    /// meantime. Returns whether segments are left to compact, because one call compacts only a limited amount.
+    /// Free the space of the dead bodies up to the last purged entry. Waits until everything that is queued is durable;
+    /// appends continue in the meantime. Returns whether segments are left to compact.
     ///
     /// `is_live` gets the index of a body. It must return true if the state or any kept snapshot refers to that body.
     /// All purged entries must have been applied to that state.
@@ -61,7 +47,6 @@ impl Log {
         self.reclaim_with(is_live, Compaction::Cheap)
     }
 
-    /// Like [`Log::reclaim`]; `compaction` says how much may be copied to free space.
     pub fn reclaim_with(&self, is_live: &dyn Fn(u64) -> bool, compaction: Compaction) -> Result<bool, StorageError> {
         let _one_at_a_time = self.runner.reclaim_lock.lock();
         let mut cutoff = None;
@@ -82,9 +67,8 @@ impl Log {
         Ok(stopped == Stopped::AtLimit)
     }
 
-    /// Whether this body is missing. After a restart, the index lists reclaimed bodies again, so [`Log::has_body`] is
-    /// true for them. This method also looks on the disk for a hole. It usually reads only the start of the body, so it
-    /// finds little other damage.
+    /// Unlike [`Log::has_body`], this also looks on the disk for a hole. It usually reads only the start of the body,
+    /// so it finds little other damage.
     #[doc(hidden)]
     pub fn lacks_body(&self, index: u64) -> bool {
         let Some(length) = self.body_length(index) else { return true };
@@ -93,8 +77,8 @@ impl Log {
             return false;
         }
         let Ok(start) = self.read_body(index, 0, PROBE_BYTES) else { return true };
-        // A hole reads as zeros, which usually fail the checksum above. But they pass if the body itself began with
-        // zeros. In that case only a read of the whole body reveals a hole.
+        // The zeros of a hole pass the checksum above if the body itself began with zeros. Then only a read of the
+        // whole body reveals the hole.
         let begins_with_zeros = start.iter().all(|byte| *byte == 0);
         begins_with_zeros && self.read_body(index, 0, length).is_err()
     }
@@ -105,9 +89,8 @@ impl Log {
         bodies.into_iter().map(|(index, _)| index).collect()
     }
 
-    /// Declare these purged or imported bodies dead, so that the next [`Log::reclaim`] frees their space. Unlike
-    /// `is_live`, this also works for imports whose indexes are beyond the end of the log. Bodies of entries in the
-    /// Raft log are skipped, and so are bodies that are not written yet. Returns the bytes of the discarded bodies.
+    /// Declare these purged or imported bodies dead, for the next [`Log::reclaim`]. Unlike `is_live`, this also works
+    /// for imports beyond the end of the log. Returns the bytes of the discarded bodies.
     ///
     /// Only the index in memory changes, so the bodies may be listed again after a restart.
     pub fn discard_bodies(&self, indexes: &[u64]) -> u64 {
@@ -128,7 +111,7 @@ impl Log {
 }
 
 impl Cutoff {
-    /// Note what may be freed, and take over the list of dead bodies. The caller must then wait for the queued records.
+    /// The caller must then wait for the queued records.
     fn claim(memory: &mut Memory) -> Cutoff {
         Cutoff {
             purged_next: memory.index.purged.map_or(0, |purged| purged.index + 1),
@@ -140,7 +123,7 @@ impl Cutoff {
 }
 
 impl Shared {
-    /// Remove segments and punch holes. Everything that was queued at the time of `cutoff` must be durable.
+    /// Everything that was queued at the time of `cutoff` must be durable.
     fn free_dead_space(&self, cutoff: Cutoff, is_live: &dyn Fn(u64) -> bool) -> Result<(), StorageError> {
         let newly_dead = self.unindex_dead_bodies(&cutoff, is_live);
         let mut dead = cutoff.dead;
@@ -152,11 +135,8 @@ impl Shared {
         removed.and(punched)
     }
 
-    /// Remove the bodies that `is_live` rejects from the index, and return their positions.
-    ///
-    /// Dead bodies usually go to the list `index.dead`, but this reclaim cannot take that list a second time. Since the
-    /// cutoff, other threads may have added bodies whose truncation or replacement is not durable yet, and those must
-    /// wait for the next reclaim.
+    /// The positions are returned, because this reclaim cannot take `index.dead` a second time. Since the cutoff, other
+    /// threads may have added bodies whose truncation or replacement is not durable yet.
     fn unindex_dead_bodies(&self, cutoff: &Cutoff, is_live: &dyn Fn(u64) -> bool) -> Vec<Position> {
         let mut positions = Vec::new();
         let mut from = 0;
@@ -181,8 +161,8 @@ impl Shared {
         }
     }
 
-    /// Punch a hole for each large dead body. Bodies in the active segment are postponed to the next call. After an
-    /// error, so are the failed body and all remaining ones.
+    /// Bodies in the active segment are postponed to the next call. After an error, so are the failed body and all
+    /// remaining ones.
     fn punch_holes(&self, dead: Vec<Position>, active: u32) -> Result<(), StorageError> {
         let mut postponed = Vec::new();
         let mut result = Ok(());
@@ -198,7 +178,6 @@ impl Shared {
         result
     }
 
-    /// Free the blocks of a dead body, unless it is small, or its whole segment was removed.
     fn punch_hole(&self, position: Position) -> Result<(), StorageError> {
         let Some(segment) = self.memory.lock().segments.get(&position.segment).cloned() else { return Ok(()) };
         if position.body_bytes < LARGE_BODY_BYTES {

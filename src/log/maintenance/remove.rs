@@ -1,13 +1,9 @@
-//! Removes the files of the log, its *segments*, that are no longer needed. Such a file is deleted, or is kept as a
-//! *spare*: a preallocated file for a future segment, which is part of the [reserve](crate::space) for a full disk.
+//! Deletes or recycles the segments that are no longer needed.
 //!
 //! A segment is *unused* when it holds no entry of the Raft log. An unused segment is still needed while it holds a
-//! *live* body: the data of an earlier write, to which a file of the tree still refers. The segment's records of votes
-//! and purges do not matter, because the first record of the next segment repeats them.
-//!
-//! Its records of truncations do matter. For example, segment 7 holds entry 42, and segment 8 truncates that entry. If
-//! only segment 8 were removed, a restart would find entry 42 and its body again. So a segment with a truncation is
-//! removed only after the older segments with the truncated entries are durably removed.
+//! live body. Its records of votes and purges do not matter, because the State record of the next segment repeats them.
+//! But a segment with a truncation is removed only after the older segments with the truncated entries are durably
+//! removed.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -20,11 +16,9 @@ use crate::space::{allocate, spare_name};
 /// Selects the segments that were unused at one moment, and to which the writer had finished appending.
 #[derive(Clone, Copy)]
 pub struct UnusedSegments {
-    /// The sequence number of the oldest segment with an entry of the Raft log. If the Raft log has no entry on the
-    /// disk, this is the number of the segment to which the writer appends.
+    /// The sequence of the oldest segment with an entry of the Raft log, or else of the active segment.
     first_with_entries: u32,
-    /// The sequence number of the segment in which the writer's current batch began. The segments with lower numbers
-    /// are complete, and the log's index in memory knows all their records.
+    /// The segments below this sequence are complete, and the index knows all their records.
     written_below: u32,
 }
 
@@ -38,16 +32,14 @@ impl UnusedSegments {
         let sequence = segment.header.sequence;
         let is_complete = sequence < self.written_below;
         let precedes_raft_log = sequence < self.first_with_entries;
-        // A node that installs a Raft snapshot stores bodies from its peers, *imports*, behind the entries of its log.
-        // A segment with nothing but imports is unused too, although it is newer than those entries. The `bounds` of a
-        // segment cover its entries and truncations, so they are empty for such a segment.
+        // A node that installs a Raft snapshot stores imports behind the entries of its log. A segment with nothing but
+        // imports is unused too, although it is newer than those entries.
         let has_only_imports = segment.bounds.is_empty();
         is_complete && (precedes_raft_log || has_only_imports)
     }
 }
 
 impl Shared {
-    /// Remove those unused segments that hold no live body, and no truncation that is still needed.
     pub(crate) fn remove_segments(&self, unused: UnusedSegments) -> Result<(), StorageError> {
         let mut detached = self.detach_segments(unused).into_iter();
         while let Some(segment) = detached.next() {
@@ -75,8 +67,7 @@ impl Shared {
         }
     }
 
-    /// Take the segments that are not needed out of [`Memory::segments`], and return them oldest first. Their files are
-    /// not touched yet.
+    /// Take the segments that are not needed out of [`Memory::segments`], and return them oldest first.
     fn detach_segments(&self, unused: UnusedSegments) -> Vec<Arc<Segment>> {
         let mut memory = self.memory.lock();
         let has_queued_imports = !memory.imports.is_empty();
@@ -89,8 +80,6 @@ impl Shared {
         let candidates: Vec<Arc<Segment>> =
             memory.segments.values().filter(|segment| unused.contains(segment)).cloned().collect();
         let mut detached = Vec::new();
-        // One more than the highest entry index in the candidates that were kept so far. For example, segment 7 is kept
-        // for a live body, and ends with entry 42, so this is 43. Segment 8 truncates from 42 on, and is kept too.
         let mut kept_entries_end = 0;
         for segment in candidates {
             let sequence = segment.header.sequence;
@@ -105,16 +94,13 @@ impl Shared {
         detached
     }
 
-    /// Keep the file as a spare if one is wanted and nobody reads the file, or else remove it. After an error other than
-    /// `NotFound`, the file still has its name.
+    /// After an error other than `NotFound`, the file still has its name.
     fn recycle_or_delete(&self, segment: &Arc<Segment>, name: &str) -> std::io::Result<()> {
-        // The file of an old segment is opened by its name on demand. That name is about to vanish, so hold the file
-        // open for readers that still use the segment.
+        // The name is about to vanish, so hold the file open for readers that still use the segment.
         segment.file.keep_open()?;
 
         // The segment has left `Memory::segments`, so any reference besides the caller's belongs to a reader.
         let has_readers = Arc::strong_count(segment) > 1;
-        // A spare must have the size of new segments, but an old segment may have been created with another size.
         let has_current_size = segment.header.bytes == self.options.segment_bytes;
         let is_spare_wanted = || self.memory.lock().spares.len() < self.spares_wanted();
         if !has_readers && has_current_size && is_spare_wanted() {
@@ -124,7 +110,7 @@ impl Shared {
         }
     }
 
-    /// Turn the file of a segment into a spare, and return the spare's name. `None`: the file was removed instead.
+    /// Returns the spare's name. `None`: the file was removed instead.
     fn recycle(&self, segment: &Segment, name: &str) -> std::io::Result<Option<String>> {
         let spare = spare_name(segment.header.sequence);
         // All blocks of a spare must be allocated, so the holes of freed bodies are filled first. That or the rename
@@ -139,8 +125,8 @@ impl Shared {
         // segment's old name back with the new content.
         if let Err(error) = self.disk.sync_dir() {
             tracing::error!("cannot keep {} as a spare: {error}", segment.path);
-            // Delete the file instead. If a crash brings the old name back, the content is still that of the segment.
-            // If the deletion fails too, the next start finds the spare.
+            // If a crash brings the old name back, the content is still that of the segment. If the deletion fails too,
+            // the next start finds the spare.
             let _ = self.disk.remove(&spare);
             return Ok(None);
         }

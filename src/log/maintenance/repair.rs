@@ -1,18 +1,11 @@
 //! Finds damage and replaces it with intact copies.
 //!
-//! The *scrub* is a background task that reads all stored data to find damage. For example, it calls [`Log::verify`]
-//! for entry 41, and learns that the body is damaged. The module `raft` fetches the body from a peer, checks it with
-//! [`Log::accepts_body`], and stores it with [`Log::import_body`].
+//! A damaged record is never changed. The copy is appended to the log: a body alone as an import, and a whole entry
+//! that is still in the Raft log as a Repair record. So while an entry is in the Raft log, its index can have two
+//! records: the entry's own, and an import. A purged entry has one record: the import, or else the original.
 //!
-//! A damaged record is never changed. The copy is appended to the log: a body alone as an *import*, and a whole entry
-//! that is still in the Raft log as a Repair record, which takes the place of the damaged record.
-//!
-//! An import contains only the body, and not the entry's command. So while the entry is in the Raft log, its index can
-//! have two records: the entry's own, and the import. A *purged* entry, which has left the Raft log, needs only its
-//! body, and has one record: the import, or else the original.
-//!
-//! A copy is accepted only if it matches what this node still knows: the id of the entry, its lengths, and its
-//! checksums. The checksums are in the *head* at the start of the damaged record, so they count only if that is intact.
+//! A copy is accepted only if it matches what this node still knows: the id of the entry, its lengths, and, if the head
+//! of the damaged record is intact, its checksums.
 
 use std::sync::Arc;
 
@@ -25,12 +18,11 @@ use crate::memory::queue::{Done, Shared};
 use crate::segment::format::{Position, RecordKind, is_body_intact};
 use crate::segment::{ReadAhead, Segment};
 
-/// A record on the disk, as the log's index in memory describes it.
 struct StoredRecord {
     segment: Arc<Segment>,
     position: Position,
     kind: RecordKind,
-    /// The id, if the record is an entry of the Raft log. `None` for a purged or imported body.
+    /// `None` for a purged or imported body.
     id: Option<EntryId>,
 }
 
@@ -47,23 +39,21 @@ impl Log {
         self.verify_with_read_ahead(index, &mut ReadAhead::default())
     }
 
-    /// Like [`verify`](Self::verify), for callers that verify many entries in order. `ahead` is their read-ahead
-    /// buffer.
+    /// Like [`verify`](Self::verify), for callers that verify many entries in order.
     pub fn verify_with_read_ahead(&self, index: u64, ahead: &mut ReadAhead) -> Result<u64, StorageError> {
         self.shared.verify(index, ahead)
     }
 
-    /// Whether these bytes can be the body of entry `index`: the length matches, and so do the checksums if they are
-    /// readable. If this node has no record of that index, there is nothing to compare, and any body is accepted.
+    /// Whether these bytes can be the body of entry `index`. If this node has no record of that index, any body is
+    /// accepted.
     pub fn accepts_body(&self, index: u64, body: &Bytes) -> Result<bool, StorageError> {
         let records = self.shared.stored_records(index)?;
-        // If there are both an entry and an import, the import is the last record, and decides. An import is always the
-        // committed body, whereas the entry may be one that was never committed.
+        // If there are both an entry and an import, the import decides. It is always the committed body, whereas the
+        // entry may be one that was never committed.
         Ok(records.last().is_none_or(|record| record.accepts(index, None, body)))
     }
 
-    /// Whether `entry` is a copy of the entry that the Raft log holds at the same index: id and lengths match, and so
-    /// do the checksums if they are readable.
+    /// Whether `entry` is a copy of the entry that the Raft log holds at the same index.
     pub fn accepts_entry(&self, entry: &Entry) -> Result<bool, StorageError> {
         let index = entry.id.index;
         if self.entry_id(index).is_none() {
@@ -71,7 +61,6 @@ impl Log {
         }
         let Body::Bytes(body) = &entry.body else { return Ok(false) };
         let records = self.shared.stored_records(index)?;
-        // The record of the entry comes first. It is absent if the entry is purged, or not written yet.
         let Some(record) = records.first().filter(|record| record.id == Some(entry.id)) else { return Ok(false) };
 
         let has_command_length = record.position.command_bytes as usize == entry.command.len();
@@ -93,7 +82,6 @@ impl Log {
 }
 
 impl StoredRecord {
-    /// Whether this body, and this command if one is given, can be the content of the record.
     fn accepts(&self, index: u64, command: Option<&Bytes>, body: &Bytes) -> bool {
         if self.position.body_bytes as usize != body.len() {
             return false;
@@ -123,7 +111,6 @@ impl Shared {
         Ok(records)
     }
 
-    /// See [`Log::verify`].
     fn verify(&self, index: u64, ahead: &mut ReadAhead) -> Result<u64, StorageError> {
         let mut bytes = 0;
         for record in self.stored_records(index)? {
@@ -145,13 +132,11 @@ impl Shared {
         match id {
             // An entry of the Raft log counts as intact if an import replaces its damaged body.
             Some(id) => self.read_with_imported_body(segment, position, *id, damaged).map(drop),
-            // A hole means that the space of the body was freed. So the body is reported as missing, not as damaged.
             None if segment.is_hole(position) => Err(StorageError::NoBody { index }),
             None => Err(damaged),
         }
     }
 
-    /// Whether the log still uses the record at `position` for entry `index`, or for the body of that entry.
     fn is_stored_at(&self, index: u64, position: &Position) -> bool {
         let memory = self.memory.lock();
         let in_log = memory.index.slot(index).is_some_and(|slot| slot.position == *position);

@@ -1,8 +1,7 @@
 //! The bytes of recent entries, so that Raft can replicate and apply them without reading the disk.
 //!
-//! An entry enters the cache when it is queued for the log's writer thread. Until the writer has made the entry
-//! durable, reads find it only here, so it must not be evicted. Durable entries are evicted, lowest index first, while
-//! the cache exceeds its limit of bytes or of entries.
+//! Until an entry is durable, reads find it only here, so it must not be evicted. Durable entries are evicted lowest
+//! index first.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +10,11 @@ use bytes::Bytes;
 /// Memory per entry in addition to its command and body: its place in the map, and the bookkeeping of two `Bytes`.
 /// Measured with entries of 170 bytes.
 const ENTRY_BYTES: usize = 200;
-/// The limit of entries. Without it, very many entries with little or no data would stay until they reach the limit of
-/// bytes, although they are rarely read again.
+/// Without this limit, very many small entries would stay until they reach the limit of bytes, although they are rarely
+/// read again.
 const ENTRIES_MAX: usize = 32_768;
 
-/// The bytes of one entry.
 pub struct CachedEntry {
-    /// A number that identifies the append. While the writer syncs entry 42, a new leader may replace that entry with
-    /// another entry 42. The serials differ, so the end of that sync does not mark the new entry as durable.
     pub serial: u64,
     pub command: Bytes,
     pub body: Bytes,
@@ -58,8 +54,7 @@ impl Cache {
         self.entries.get(&index)
     }
 
-    /// Mark an entry as durable, which allows its eviction. Returns false, and changes nothing, if the entry with this
-    /// serial was truncated or replaced meanwhile.
+    /// Returns false, and changes nothing, if the entry with this serial was truncated or replaced meanwhile.
     pub fn set_durable(&mut self, index: u64, serial: u64) -> bool {
         match self.entries.get_mut(&index) {
             Some(cached) if cached.serial == serial => {
@@ -76,7 +71,6 @@ impl Cache {
         self.bytes -= removed.values().map(CachedEntry::bytes).sum::<usize>();
     }
 
-    /// Evict durable entries until the cache is within its limits, or a queued entry is the oldest.
     pub fn evict(&mut self) {
         while self.bytes > self.bytes_max || self.entries.len() > ENTRIES_MAX {
             match self.entries.first_entry() {

@@ -1,40 +1,33 @@
 //! The index: the position on the disk of every entry and every body.
 //!
-//! Each entry of the Raft log has a *slot*, which takes 40 bytes of memory. When a Raft snapshot covers an entry, the
-//! entry is *purged*: its slot is removed. But files may still use the entry's *body*, the data that it has written. So
-//! the body moves to a map of bodies. For example, the log holds the entries 41 to 43, and only entry 41 has a body.
-//! After a purge up to 42, the index has the slot of 43 and the body of 41.
+//! Each entry of the Raft log has a *slot*, which takes 40 bytes of memory. A purge removes the slot, and moves the
+//! body to a map of bodies.
 //!
-//! An *import* is a body that is stored without its entry, such as a copy from a peer. Imports are always in the map of
-//! bodies, even if an entry with the same index has a slot. For example, a follower has an entry 42 that was never
-//! committed. To install a Raft snapshot, it imports the body of the committed entry 42. Its own entry 42 is then
-//! truncated, which removes the slot, but must not remove the import.
+//! Imports are always in that map, even if an entry with the same index has a slot. For example, a follower has an
+//! entry 42 that was never committed. To install a Raft snapshot, it imports the body of the committed entry 42. Its
+//! own entry 42 is then truncated, which removes the slot, but must not remove the import.
 //!
 //! An entry or an import enters the index when it is queued, with an *unwritten* position, which the writer fills in
-//! later. A written body that is truncated or replaced is *dead*: it goes to the list [`Index::dead`], so that its
-//! space is freed later. The index does not know which bodies files use, so it counts each body in the map as *live*
-//! until a caller removes that body.
+//! later. A written body that is truncated or replaced goes to [`Index::dead`]. The index does not know which bodies
+//! files use, so it counts each body in the map as live until a caller removes that body.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::entry::EntryId;
 use crate::segment::format::{Position, RecordKind};
 
-/// One entry of the Raft log.
 #[derive(Clone, Copy, Debug)]
 pub struct Slot {
     pub term: u64,
     pub node: u64,
-    /// The value of [`Index::total_bytes`] right after this entry was pushed. The difference between the values of two
-    /// slots is the number of bytes that were appended between them.
+    /// The value of [`Index::total_bytes`] right after this entry was pushed.
     total_bytes: u64,
     pub position: Position,
 }
 
-/// Where a body is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BodyPosition {
-    /// The kind of the record that holds the body: an entry or an import.
+    /// An entry or an import.
     pub kind: RecordKind,
     pub position: Position,
 }
@@ -47,8 +40,6 @@ pub struct LiveBodies {
     pub bytes: u64,
 }
 
-/// The positions of all entries and bodies.
-///
 /// Invariants:
 ///
 /// * `slots[i]` is entry `first + i`; the log has no holes.
@@ -57,14 +48,11 @@ pub struct LiveBodies {
 /// * `live_by_segment[s]` counts those written bodies in `bodies` that are in segment `s`.
 #[derive(Default)]
 pub struct Index {
-    /// The purge point: the last entry that was removed from the beginning of the Raft log.
     pub purged: Option<EntryId>,
-    /// The log index of the first slot.
     first: u64,
     slots: VecDeque<Slot>,
     /// The purged and the imported bodies, by log index.
     bodies: BTreeMap<u64, BodyPosition>,
-    /// How much of `bodies` is in each segment, by the sequence number of the segment.
     live_by_segment: BTreeMap<u32, LiveBodies>,
     /// Written bodies that are dead, and whose space is not released yet.
     pub dead: Vec<Position>,
@@ -73,23 +61,20 @@ pub struct Index {
 }
 
 impl Index {
-    /// The index of the first entry of the Raft log; equal to [`next`](Self::next) if the log is empty.
+    /// Equal to [`next`](Self::next) if the log is empty.
     pub fn first(&self) -> u64 {
         self.first
     }
 
-    /// The index of the next entry to append.
     pub fn next(&self) -> u64 {
         self.first + self.slots.len() as u64
     }
 
-    /// Let an empty log begin at this index.
     pub fn begin_at(&mut self, index: u64) {
         assert!(self.slots.is_empty() && self.purged.is_none());
         self.first = index;
     }
 
-    /// `None` if the Raft log does not hold this entry.
     pub fn slot(&self, index: u64) -> Option<&Slot> {
         let offset = index.checked_sub(self.first)?;
         self.slots.get(usize::try_from(offset).ok()?)
@@ -108,13 +93,11 @@ impl Index {
         self.next().checked_sub(1).and_then(|index| self.id(index))
     }
 
-    /// Add the next entry of the Raft log.
     pub fn push(&mut self, id: EntryId, position: Position) {
         self.total_bytes += entry_bytes(&position);
         self.slots.push_back(Slot { term: id.term, node: id.node, total_bytes: self.total_bytes, position });
     }
 
-    /// Remove the entries from `next` on.
     pub fn truncate(&mut self, next: u64) {
         let keep = next.saturating_sub(self.first) as usize;
         for slot in self.slots.drain(keep.min(self.slots.len())..) {
@@ -124,7 +107,6 @@ impl Index {
         }
     }
 
-    /// Remove the entries up to `upto` from the log, but keep their bodies.
     pub fn purge(&mut self, upto: EntryId) {
         while self.first <= upto.index
             && let Some(slot) = self.slots.pop_front()
@@ -140,8 +122,8 @@ impl Index {
         self.slots.shrink_to(2 * self.slots.len());
     }
 
-    /// Keep the body of an entry that is being purged. If an import with that index exists, the import stays instead,
-    /// and the entry's own body is dead: an import is always the committed body, and may replace a damaged one.
+    /// If an import with that index exists, the entry's own body is dead: an import is always the committed body, and
+    /// may replace a damaged one.
     fn keep_body(&mut self, index: u64, position: Position) {
         if position.body_bytes == 0 {
             return;
@@ -153,7 +135,6 @@ impl Index {
         }
     }
 
-    /// Remember a dead body, unless it was never written and so takes no space.
     fn add_dead(&mut self, position: Position) {
         if position.is_written() {
             self.dead.push(position);
@@ -165,7 +146,6 @@ impl Index {
         self.bodies.get(&index).copied()
     }
 
-    /// At most `count` bodies with indexes in `from..to`, in order.
     pub fn bodies(&self, from: u64, to: u64, count: usize) -> Vec<(u64, BodyPosition)> {
         // `BTreeMap::range` would panic on a reversed range.
         if from < to {
@@ -175,14 +155,13 @@ impl Index {
         }
     }
 
-    /// Store the position of a body. A previous body with this index becomes dead.
+    /// A previous body with this index becomes dead.
     pub(crate) fn set_body(&mut self, index: u64, body: BodyPosition) {
         self.discard_body(index);
         self.count_in_segment(body.position, 1);
         self.bodies.insert(index, body);
     }
 
-    /// Remove a body, and add it to the list of dead bodies.
     pub(crate) fn discard_body(&mut self, index: u64) {
         if let Some(old) = self.take_body(index) {
             self.add_dead(old);
@@ -196,7 +175,7 @@ impl Index {
         Some(old.position)
     }
 
-    /// Update the counts of the body's segment. `change` is 1 for an added body, and -1 for a removed one.
+    /// `change` is 1 for an added body, and -1 for a removed one.
     fn count_in_segment(&mut self, position: Position, change: i64) {
         if !position.is_written() {
             return;
@@ -209,17 +188,15 @@ impl Index {
         }
     }
 
-    /// The live bodies of this segment; `None` if there are none.
     pub fn live_in(&self, segment: u32) -> Option<LiveBodies> {
         self.live_by_segment.get(&segment).copied()
     }
 
-    /// Fill in the position of an entry that the writer has written. The entry may have been purged in the meantime.
     pub(crate) fn set_entry_position(&mut self, index: u64, position: Position) {
         if index >= self.first {
             let Some(slot) = self.slots.get_mut((index - self.first) as usize) else { return };
-            // Usually the previous position is unwritten, and `add_dead` ignores it. But if the writer has written the
-            // intact copy of a damaged entry, the previous position is the damaged record, which is dead now.
+            // Usually the previous position is unwritten. But after a repair, it is the damaged record, which is dead
+            // now.
             let previous = std::mem::replace(&mut slot.position, position);
             if previous.body_bytes > 0 {
                 self.add_dead(previous);
@@ -242,7 +219,6 @@ impl Index {
         self.slots.iter().filter(|slot| slot.position.is_written()).map(|slot| slot.position.segment).min()
     }
 
-    /// The smallest index, from `from` on, for which an entry or a body is stored.
     pub fn next_stored(&self, from: u64) -> Option<u64> {
         let next_entry = Some(from.max(self.first)).filter(|index| *index < self.next());
         let next_body = self.bodies.range(from..).next().map(|(index, _)| *index);

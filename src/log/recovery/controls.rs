@@ -1,9 +1,5 @@
-//! Rebuilds four values from the records of one segment: the vote, the last committed entry, the last purged entry, and
-//! the last entry of the log.
-//!
-//! The first record of a segment, its State record, holds all four values, so the older segments are not needed. Later
-//! records update the values. For example, a State record with the last entry 40, the entries 41 and 42, and a
-//! truncation after 41 give the last entry 41.
+//! Rebuilds the [`RecordedState`] from the records of one segment. Its State record holds all values, so the older
+//! segments are not needed.
 
 use bytes::Bytes;
 
@@ -18,15 +14,12 @@ pub fn recorded_state(segment: &Segment, records: &[ScannedRecord]) -> Result<Re
     let mut recorded = RecordedState::default();
     for record in records {
         match record.header.kind {
-            // A body without its entry, and the segment's table of contents, change none of the four values.
             RecordKind::Import | RecordKind::Seal => {}
             RecordKind::Entry => recorded.last = Some(record.header.id),
-            // A Repair record is an intact copy of an entry whose own record is damaged. Usually that entry is in the
-            // middle of the log, and `recorded.last` stays. But if the damaged record ended the log, the scan may have
-            // missed it. Then the copy has a higher index than `recorded.last`, and becomes the last entry.
+            // Usually the repaired entry is in the middle of the log. But if the damaged record ended the log, the scan
+            // may have missed it, and the copy becomes the last entry.
             RecordKind::Repair => recorded.last = later(Some(record.header.id), recorded.last),
-            // The other kinds store their data in the place where an entry has its command. A Mark record only says how
-            // far the log is committed. A damaged one can be skipped, because the previous one is still true.
+            // A damaged mark can be skipped, because the previous one is still true.
             RecordKind::Mark => {
                 if let Some(intact_data) = read_command(segment, record)?
                     && let Ok(committed) = decode_id(&intact_data)
@@ -34,7 +27,7 @@ pub fn recorded_state(segment: &Segment, records: &[ScannedRecord]) -> Result<Re
                     recorded.committed = committed;
                 }
             }
-            // No peer can supply a copy of these *control records*, so damage to one is an error.
+            // No peer can supply a copy of a control record, so damage to one is an error.
             kind @ (RecordKind::State | RecordKind::Vote | RecordKind::Truncate | RecordKind::Purge) => {
                 let applied = match read_command(segment, record)? {
                     Some(intact_data) => apply_control(&mut recorded, kind, intact_data),
@@ -50,7 +43,6 @@ pub fn recorded_state(segment: &Segment, records: &[ScannedRecord]) -> Result<Re
     Ok(recorded)
 }
 
-/// Update the state with the data of a control record of this kind.
 fn apply_control(recorded: &mut RecordedState, kind: RecordKind, bytes: Vec<u8>) -> Result<(), Undecodable> {
     match kind {
         RecordKind::State => *recorded = RecordedState::decode(&bytes)?,
@@ -66,7 +58,6 @@ fn apply_control(recorded: &mut RecordedState, kind: RecordKind, bytes: Vec<u8>)
     Ok(())
 }
 
-/// The log index that follows this entry, or the first index of a log if there is no entry.
 pub fn index_after(id: Option<EntryId>) -> u64 {
     id.map_or(0, |id| id.index + 1)
 }

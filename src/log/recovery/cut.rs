@@ -1,12 +1,9 @@
 //! The writes that recovery makes to the last segment, before the log appends to it again.
 //!
-//! A crash can leave a *torn write* at the end of the log: records that were never acknowledged, and of which only
-//! parts have reached the disk. For example, a power failure has kept entry 43 but only half of entry 42. [`cut`]
-//! copies both to a file `torn-*` and overwrites them with zeros. Otherwise the old entry 43 could appear again behind
-//! a new entry 42.
+//! For example, a power failure has kept entry 43 but only half of entry 42. [`cut`] copies both to a file `torn-*` and
+//! overwrites them with zeros. Otherwise the old entry 43 could appear again behind a new entry 42.
 //!
-//! [`tail`](super::tail) decides which of the writes are needed, from a [`Scan`]: the records that it has found in the
-//! segment. Each function syncs what it writes, and updates the scan if it removes records.
+//! Each function syncs what it writes, and updates the [`Scan`] if it removes records.
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;
@@ -18,21 +15,16 @@ use super::super::space::{delete_spare_in_recovery, retry_when_full};
 use crate::segment::format::HEADER_BYTES;
 use crate::segment::scan::{Ending, Scan};
 
-/// Number of bytes per write.
 const WRITE_BYTES: u64 = 1 << 20;
-/// Number of copies of torn writes that are kept.
 const TORN_COPIES_MAX: usize = 4;
 
-/// Cut off the log at the offset `at`: keep a copy of the written bytes from there on, and overwrite them with zeros.
-/// Punching a hole instead would release the blocks. Another program could then fill the disk, and the log's next
-/// append would fail.
+/// Cut off the log at the offset `at`. Punching a hole instead of writing zeros would release the blocks. Another
+/// program could then fill the disk, and the log's next append would fail.
 pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Result<(), StorageError> {
-    // Overwrite up to `used_end`, the end of the last record that the scan has found, but at least one header. The
-    // minimum is for a torn header without a usable length, whose record `used_end` does not include. The rest of that
-    // record can stay, because the scan has found no valid header in it.
+    // The minimum of one header is for a torn header without a usable length, whose record `used_end` does not include.
+    // The rest of that record can stay, because the scan has found no valid header in it.
     let end = scan.used_end.max(at + HEADER_BYTES as u64).min(segment.header.bytes);
     let name = format!("torn-{}-{at}", segment.header.sequence);
-    // The copy has zeros where the disk cannot read. The offsets of those places are not needed here.
     let mut unreadable = BTreeSet::new();
     let bytes = segment.read_or_zeros(at, end, &mut unreadable)?;
     keep_copy(disk, &name, &bytes)?;
@@ -45,10 +37,7 @@ pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Resu
     Ok(())
 }
 
-/// Overwrite the *Seal record* with zeros: the table of contents that ends a full segment. The last segment has one if
-/// the process ended before it created the next segment. The log then continues in the place of that record.
-///
-/// Without the zeros, this could happen:
+/// Overwrite the Seal record with zeros, because the log continues in its place. Without the zeros, this could happen:
 ///
 /// 1. The log writes the entries 42 and 43 over the Seal record.
 /// 2. A crash loses the first sector of that write, so the Seal record is still valid. Entry 43 is on the disk.
@@ -59,11 +48,10 @@ pub fn remove_seal(segment: &Segment, scan: &mut Scan) -> Result<(), StorageErro
     Ok(())
 }
 
-/// Overwrite the *pieces* (aligned ranges of 4 KiB) that the disk cannot read with zeros, from `log_end` on, which is
-/// the offset of the next record.
+/// Overwrite the unreadable pieces from `log_end` on with zeros.
 ///
 /// To write only a part of a piece, the kernel must first read the rest. So an append to an unreadable piece would
-/// fail. A write of the whole piece needs no read, and replaces the unreadable content.
+/// fail. A write of the whole piece needs no read.
 pub fn zero_unreadable(segment: &Segment, scan: &Scan, log_end: u64) -> Result<(), StorageError> {
     for at in scan.unreadable.range(log_end..) {
         tracing::warn!(file = segment.path, offset = at, "the disk cannot read here; no acknowledged data is lost");
@@ -72,8 +60,8 @@ pub fn zero_unreadable(segment: &Segment, scan: &Scan, log_end: u64) -> Result<(
     Ok(())
 }
 
-/// Make `from..to` durable: read it, write it again, and sync it. If a sync of the previous process has failed, these
-/// bytes may be only in the page cache, in pages that the kernel has marked clean. A sync alone would skip those pages.
+/// Make `from..to` durable. If a sync of the previous process has failed, these bytes may be only in the page cache, in
+/// pages that the kernel has marked clean. A sync alone would skip those pages.
 pub fn rewrite(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError> {
     let mut at = from;
     while at < to {
@@ -85,7 +73,6 @@ pub fn rewrite(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError
     if from < to { segment.file.sync_data().map_err(|e| segment.io("sync", e)) } else { Ok(()) }
 }
 
-/// Overwrite `from..to` with zeros, and sync the segment.
 fn write_zeros(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError> {
     let zeros = vec![0; (to - from).min(WRITE_BYTES) as usize];
     let mut at = from;
@@ -100,15 +87,13 @@ fn write_zeros(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError
     segment.file.sync_data().map_err(|e| segment.io("sync", e))
 }
 
-/// Keep a copy of a torn write for inspection, and remove the oldest copies. On a full disk, files of the log's reserve
-/// are deleted to make room. If that is not enough, no copy is kept: the bytes were never acknowledged, and the node
-/// must still start.
+/// Keep a copy of a torn write for inspection. If the disk stays full, no copy is kept: the bytes were never
+/// acknowledged, and the node must still start.
 fn keep_copy(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
     let copied = retry_when_full(&|| delete_spare_in_recovery(disk), || write_copy(disk, name, bytes));
     match copied {
         Err(error) if is_full(&error) => {
             tracing::warn!(file = disk.path_of(name), "the disk is full; no copy of the torn write is kept");
-            // Remove a partial copy, if there is one.
             let _ = disk.remove(name);
         }
         other => other.map_err(|e| disk.io_error("write", name, e))?,
@@ -134,7 +119,7 @@ fn remove_oldest_copies(disk: &dyn Disk) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Parse the name of a copy, `torn-SEGMENT-OFFSET`, into these two numbers. `None` for other files.
+/// Parse the name of a copy, `torn-SEGMENT-OFFSET`.
 pub fn torn_position(name: &str) -> Option<(u32, u64)> {
     let (segment, offset) = name.strip_prefix("torn-")?.split_once('-')?;
     Some((segment.parse().ok()?, offset.parse().ok()?))

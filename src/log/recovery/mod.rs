@@ -1,10 +1,8 @@
 //! Recovery: opens a log, also after a crash, and separates torn writes from corruption.
 //!
-//! The log is a series of files, the *segments*. Recovery reads them, oldest first, to find where each entry is stored.
-//! All segments but the last are *sealed*: they were completely durable before the next one was created. Of a sealed
-//! segment, recovery reads only the Seal record: a table of contents with a *row* for each entry.
-//!
-//! In the last segment, recovery reads the headers of all records. A wrong checksum there can mean two things:
+//! Recovery reads the segments, oldest first. All but the last were completely durable before the next one was created,
+//! so it reads only their Seal records. In the last segment, it reads the headers of all records. A wrong checksum
+//! there can mean two things:
 //!
 //! * A *torn write*: a power failure has interrupted the write. The record was never acknowledged, so recovery cuts it
 //!   off, keeps a copy, and logs a warning.
@@ -12,9 +10,7 @@
 //!   off. Lost entries must be covered by a Raft snapshot, or fetched from other nodes. Otherwise the node does not
 //!   start.
 //!
-//! To tell the two apart, each header says how far the segment was synced when the record was written. For example,
-//! entry 42 does not verify. If a later record says that the segment was synced beyond entry 42, the damage is
-//! corruption. Otherwise it is a torn write.
+//! The damage is corruption if a later record says that the segment was synced beyond it.
 //!
 //! The node also refuses to start if damage may hide what nothing can replace:
 //!
@@ -23,8 +19,6 @@
 //!   damaged range exactly.
 //! * An end of the log that the disk cannot read. That part may have held acknowledged records, and also the headers
 //!   that proved them durable. After a power failure of all nodes, no other copy of those records may exist.
-//!
-//! `tail.rs` recovers the last segment, `cut.rs` makes the writes for that, and `replay.rs` fills in lost entries.
 //!
 //! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18, which uses later records
 //! to separate crashes from corruption.
@@ -58,7 +52,7 @@ use super::writer::create::create_segment;
 use replay::Replay;
 use tail::open_tail;
 
-/// Open the log on `disk`, or create it. Returns the log's state in memory, and the place where the writer continues.
+/// Open the log on `disk`, or create it.
 pub fn recover(disk: &dyn Disk, options: &Options, fetch: &FetchEntries) -> Result<(Memory, Tail), StorageError> {
     // The previous process may have ended between a rename and its sync. Make the names durable, so that a crash cannot
     // undo a rename on which this process relies.
@@ -76,14 +70,12 @@ pub fn recover(disk: &dyn Disk, options: &Options, fetch: &FetchEntries) -> Resu
     Ok((memory, tail))
 }
 
-/// The sequence numbers of the segments among these files, oldest first.
 fn sorted_sequences(names: &[String]) -> Vec<u32> {
     let mut sequences: Vec<u32> = names.iter().filter_map(|name| segment_sequence(name)).collect();
     sequences.sort_unstable();
     sequences
 }
 
-/// Remove the files that the previous process did not finish, and so left under their temporary names.
 fn remove_unfinished(disk: &dyn Disk, names: &[String]) -> Result<(), StorageError> {
     for name in names.iter().filter(|name| name.ends_with(".tmp")) {
         disk.remove(name).map_err(|e| disk.io_error("remove", name, e))?;
@@ -91,8 +83,7 @@ fn remove_unfinished(disk: &dyn Disk, names: &[String]) -> Result<(), StorageErr
     Ok(())
 }
 
-/// The names of the *spares*: the preallocated files from which new segments are made. Spares that do not have the
-/// size of a segment, or whose blocks are not all allocated, are removed.
+/// The names of the usable spares. The other spares are removed.
 fn usable_spares(disk: &dyn Disk, options: &Options) -> Result<Vec<String>, StorageError> {
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
     let (usable, useless): (Vec<_>, Vec<_>) =
@@ -110,7 +101,6 @@ fn is_usable_spare(disk: &dyn Disk, name: &str, options: &Options) -> bool {
     length == options.segment_bytes && allocated >= length
 }
 
-/// Create an empty log in a directory without segments.
 fn create(disk: &dyn Disk, options: &Options, names: &[String]) -> Result<(Memory, Tail), StorageError> {
     if let Some(snapshot) = names.iter().find(|name| is_snapshot(name)) {
         let what = "there is a snapshot, but no segment of the log".into();
@@ -126,7 +116,7 @@ fn create(disk: &dyn Disk, options: &Options, names: &[String]) -> Result<(Memor
     Ok((memory, Tail::of_new_segment(segment, end, recorded)))
 }
 
-/// Open an existing log. `sealed` and `last` are the sequence numbers of its segments.
+/// `sealed` and `last` are the sequences of the segments.
 fn reopen(
     disk: &dyn Disk,
     options: &Options,
@@ -134,40 +124,34 @@ fn reopen(
     last: u32,
     fetch: &FetchEntries,
 ) -> Result<(Memory, Tail), StorageError> {
-    // `replay` rebuilds the positions of all entries and their bodies (file data) from the rows of each segment.
     let mut replay = Replay::default();
     let mut segments = BTreeMap::new();
     for sequence in sealed {
         let segment = open_segment(disk, *sequence)?;
         let rows = sealed_rows(&segment, &mut replay)?;
-        // `bounds` notes the entries and truncations of the segment, which decide later when it may be removed.
         for row in &rows {
             segment.bounds.add(row);
         }
         replay.apply(&rows);
-        // Close the file, because a log may have more segments than the process has descriptors.
         segment.release();
         segments.insert(*sequence, segment);
     }
 
-    // If the last entries of the log were corrupt, `fetched` has their copies from other nodes.
     let last_segment = open_segment(disk, last)?;
     let (mut tail, mut fetched) = open_tail(disk, last_segment, &mut replay, fetch)?;
     segments.insert(last, tail.segment.clone());
 
-    // Entries may still be missing. Fetch those that no Raft snapshot covers. For the others, purge the log up to the
-    // snapshot, whose last entry becomes the new *purge point*. `tail.recorded` says where the log begins and ends.
     fetched.extend(replay.fetch_missing(disk, &tail.recorded, fetch)?);
     let new_purge_point = replay.purge_missing(disk, &mut tail.recorded)?;
     let index = replay.into_index(&tail.recorded);
 
-    // The fetched entries and the new purge point exist only in memory so far. Queue them for the writer.
+    // The fetched entries and the new purge point exist only in memory so far.
     let mut memory = Memory::new(index, segments, last, options);
     for entry in fetched {
         memory.repair(entry);
     }
     memory.vote = tail.recorded.vote.clone();
-    // The recorded commit may be ahead of the entries that have survived, so limit it to the last durable entry.
+    // The recorded commit may be ahead of the entries that have survived.
     memory.committed = tail.recorded.committed;
     memory.committed = memory.durable_committed();
     if let Some(upto) = new_purge_point {
@@ -187,7 +171,6 @@ fn open_segment(disk: &dyn Disk, sequence: u32) -> Result<Arc<Segment>, StorageE
     }
 }
 
-/// The rows of a sealed segment, from its Seal record. If that is damaged, the rows come from the record headers.
 fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<SealRow>, StorageError> {
     if let Some(rows) = read_seal(segment)? {
         return Ok(rows);
@@ -198,16 +181,13 @@ fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<SealRo
         "the Seal record of this segment is damaged; reading the record headers instead"
     );
     let scan = scan(segment)?;
-    // A scan notices damage only if a valid header follows it. If the headers of the Seal record and of the record
-    // before it are both damaged, the scan ends early, and a row would be lost unnoticed. So the scan must have reached
-    // the Seal record: either that record's header is intact, or the *trailer* at the end of the file, which stores the
-    // offset of the Seal record, names the offset where the scan has ended.
+    // A scan finds damage only if a valid header follows it. If the headers of the Seal record and of the record before
+    // it are both damaged, the scan ends early, and a row would be lost unnoticed.
     let has_reached_seal = scan.ending == Ending::Seal || read_trailer(segment)? == Some(scan.end);
     if !has_reached_seal {
         return Err(segment.damaged(scan.end, None, "a record at the end of a sealed segment is not readable"));
     }
-    // A *gap* is a range whose record headers are damaged. All of a sealed segment was durable, so no gap is a torn
-    // write, and all gaps are checked as corruption.
+    // All of a sealed segment was durable, so no gap is a torn write.
     replay.check_corrupt_gaps(segment, &scan, &scan.gaps)?;
     Ok(rows_of(&scan))
 }

@@ -1,14 +1,8 @@
-//! Rebuilds the [`Index`], the positions of all entries and bodies, from the records of all segments. Also fills in
-//! entries that are missing because of damage.
+//! Rebuilds the [`Index`] from the rows of all segments, oldest first. Later records override earlier ones.
 //!
-//! A *row* describes one record: its kind, its entry id and its position. Recovery passes the rows of each segment to
-//! [`Replay::apply`], oldest first. Later records override earlier ones: a truncation removes entries, a *repair* is an
-//! intact copy that replaces a damaged entry, and an *import* is a body without its entry.
-//!
-//! The Raft log begins after the *purge point*, the last entry that was purged in favour of a Raft snapshot. From there
-//! to the last entry, no entry may be missing. For example, the header of entry 42 is damaged, so the replay finds only
-//! 41 and 43. If a Raft snapshot covers entry 42, the purge point moves up to that snapshot. Otherwise entry 42 is
-//! fetched from another node. If neither is possible, the log does not open.
+//! From the purge point to the last entry, no entry may be missing. If a Raft snapshot covers a missing entry, the
+//! purge point moves up to that snapshot. Otherwise the entry is fetched from another node. If neither is possible, the
+//! log does not open.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -26,26 +20,23 @@ use crate::snapshots::file::newest_snapshot;
 /// Fetches committed entries of a range, with their bodies, from other nodes. May return fewer entries, or none.
 pub type FetchEntries<'a> = dyn Fn(Range<u64>) -> Vec<Entry> + 'a;
 
-/// An entry and the position of its record.
 struct LocatedEntry {
     id: EntryId,
     position: Position,
 }
 
-/// The entries and bodies according to the records that were applied so far.
 #[derive(Default)]
 pub struct Replay {
     /// By log index. Includes purged entries, because files may still use their bodies.
     entries: BTreeMap<u64, LocatedEntry>,
     /// The newest import of each log index.
     imports: BTreeMap<u64, Position>,
-    /// The records that later records have truncated or replaced. The space of their bodies is freed after the start.
+    /// The records that later records have truncated or replaced.
     dead: Vec<Position>,
-    /// The first damaged range that was found. It is the error to report if entries stay missing.
+    /// The error to report if entries stay missing.
     first_damage: Option<StorageError>,
 }
 
-/// The usable part of a damaged log.
 pub struct SalvagedIndex {
     pub index: Index,
     /// The purge point and the last entry of `index`.
@@ -55,11 +46,8 @@ pub struct SalvagedIndex {
 }
 
 impl Replay {
-    /// Check these *gaps* of a segment: ranges that were durable, and whose record headers are damaged.
-    ///
-    /// Lost entries may still be replaced, so such damage is only remembered. But nothing can replace a *control
-    /// record*, such as a vote or a truncation, so its loss is an error. Each header counts the control records so far,
-    /// and a gap held none if that number is the same on both sides of the gap.
+    /// Lost entries may still be replaced, so such damage is only remembered. But nothing can replace a control record,
+    /// so its loss is an error.
     pub(crate) fn check_corrupt_gaps(
         &mut self,
         segment: &Segment,
@@ -79,7 +67,6 @@ impl Replay {
         Ok(())
     }
 
-    /// Apply the rows of the next segment, in order.
     pub fn apply(&mut self, rows: &[SealRow]) {
         for row in rows {
             match row.kind {
@@ -94,7 +81,6 @@ impl Replay {
                         self.dead.push(replaced);
                     }
                 }
-                // A truncation has the id of the last entry that it keeps.
                 RecordKind::Truncate if row.id.index == KEEPS_NOTHING => self.truncate(0),
                 RecordKind::Truncate => self.truncate(row.id.index + 1),
                 // Records of the other kinds have no rows.
@@ -103,8 +89,7 @@ impl Replay {
         }
     }
 
-    /// Apply a repair: its copy replaces the damaged record of the entry. If that record was not found at all, the copy
-    /// is simply added.
+    /// If the damaged record was not found at all, the copy is simply added.
     fn repair(&mut self, row: &SealRow) {
         let entry = self.entries.entry(row.id.index).or_insert(LocatedEntry { id: row.id, position: row.position });
         let was_just_added = entry.position == row.position;
@@ -117,7 +102,6 @@ impl Replay {
         }
     }
 
-    /// Remove the entries from `index` on.
     fn truncate(&mut self, index: u64) {
         if self.entries.last_key_value().is_some_and(|(last, _)| *last >= index) {
             let removed = self.entries.split_off(&index);
@@ -125,8 +109,7 @@ impl Replay {
         }
     }
 
-    /// Fetch the missing entries that no Raft snapshot covers, and return those that were added. `recorded` gives the
-    /// purge point and the last entry.
+    /// Fetch the missing entries that no Raft snapshot covers, and return those that were added.
     pub fn fetch_missing(
         &mut self,
         disk: &dyn Disk,
@@ -152,7 +135,6 @@ impl Replay {
                 continue;
             }
 
-            // An entry whose body was not sent cannot be written here, and stays missing.
             let has_body = |entry: &Entry| matches!(entry.body, Body::Bytes(_));
             for entry in fetched.into_iter().filter(|entry| range.contains(&entry.id.index) && has_body(entry)) {
                 self.add_fetched(&entry);
@@ -162,7 +144,6 @@ impl Replay {
         Ok(added)
     }
 
-    /// Add an entry from another node, which is not written here yet.
     pub(crate) fn add_fetched(&mut self, entry: &Entry) {
         tracing::warn!(index = entry.id.index, "the record of an entry is damaged; fetched a copy from another node");
         self.entries.insert(entry.id.index, LocatedEntry { id: entry.id, position: Position::unwritten(entry) });
@@ -174,7 +155,6 @@ impl Replay {
         fetched.iter().any(|entry| self.has_other_entry_than(entry.id))
     }
 
-    /// Whether this log has an entry at the same index, but with another id.
     fn has_other_entry_than(&self, id: EntryId) -> bool {
         self.entries.get(&id.index).is_some_and(|known| known.id != id)
     }
@@ -182,7 +162,7 @@ impl Replay {
     /// The ranges of missing entries between the purge point and the last entry, in order.
     fn missing(&self, recorded: &RecordedState) -> Vec<Range<u64>> {
         let mut expected = index_after(recorded.purged);
-        // `max` keeps the range `expected..next` from being reversed, on which `BTreeMap::range` would panic.
+        // `BTreeMap::range` would panic on a reversed range.
         let next = index_after(recorded.last).max(expected);
         let mut missing = Vec::new();
         // `next` is treated as present, so that entries which are missing just before it form a range too.
@@ -212,8 +192,7 @@ impl Replay {
         Ok(Some(snapshot))
     }
 
-    /// Build the index of the entries after a snapshot, up to the first missing entry. `snapshot` is the last entry
-    /// that the snapshot covers.
+    /// Build the index of the entries after `snapshot`, up to the first missing entry.
     pub(crate) fn into_salvaged_index(self, snapshot: Option<EntryId>) -> SalvagedIndex {
         let mut recorded = RecordedState { purged: snapshot, last: snapshot, ..RecordedState::default() };
 
@@ -231,7 +210,6 @@ impl Replay {
         SalvagedIndex { index: self.into_index(&recorded), recorded, unusable }
     }
 
-    /// The last entry of a snapshot that covers the missing entry `index`; an error if there is none.
     fn covering_snapshot(&self, disk: &dyn Disk, index: u64) -> Result<EntryId, StorageError> {
         let damage = self.first_damage.as_ref();
         if let Some(last) = newest_snapshot(disk)?.filter(|last| last.index >= index) {
@@ -252,8 +230,7 @@ impl Replay {
         }
     }
 
-    /// Build the index for the purge point and the last entry in `recorded`. Purged entries keep only their bodies.
-    /// Entries after that last entry, such as the unusable ones of a salvaged log, are left out.
+    /// Entries after the last entry in `recorded`, such as the unusable ones of a salvaged log, are left out.
     pub(crate) fn into_index(self, recorded: &RecordedState) -> Index {
         let mut index = Index::default();
         let first = index_after(recorded.purged);

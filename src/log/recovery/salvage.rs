@@ -1,13 +1,11 @@
 //! Opens a log that is too damaged for a normal start, with all that can still be read. Acknowledged entries may be
 //! missing, so no node may run on the result.
 //!
-//! For example, the newest intact Raft snapshot ends at entry 40, and entry 45 is lost. The salvaged log then holds the
-//! entries 41 to 44, and as much as can be found of the file data (the *bodies*) of all entries up to 44. The entries
-//! from 46 on are reported as unusable even if they are intact, because each command depends on the state that all
-//! earlier entries have left.
+//! The salvaged log holds the entries from the newest intact Raft snapshot up to the first missing entry. Later entries
+//! are unusable even if they are intact, because each command depends on the state that all earlier entries have left.
 //!
-//! The disk is a [`ReadOnlyDisk`](crate::disk::read_only::ReadOnlyDisk), which keeps all writes in memory. So the code
-//! here can extend and create segments without changing a file.
+//! The disk is a [`ReadOnlyDisk`](crate::disk::read_only::ReadOnlyDisk), so the code here can extend and create
+//! segments without changing a file.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,8 +24,7 @@ use crate::snapshots::file::newest_snapshot;
 use crate::writer::Tail;
 use crate::writer::create::create_segment;
 
-/// Open the log with the entries from the newest intact snapshot up to the first missing entry. An error for each loss
-/// is added to `damage`. Returns the log's state in memory, and the place where its writer would continue.
+/// An error for each loss is added to `damage`.
 pub fn salvage(
     disk: &dyn Disk,
     options: &Options,
@@ -36,7 +33,6 @@ pub fn salvage(
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
     let sequences = sorted_sequences(&names);
 
-    // `replay` collects the positions of the entries and bodies in all segments, oldest first.
     let mut replay = Replay::default();
     let mut segments = BTreeMap::new();
     for sequence in &sequences {
@@ -51,16 +47,13 @@ pub fn salvage(
     damage.dedup_by_key(|error| error.to_string());
 
     let salvaged = replay.into_salvaged_index(newest_snapshot(disk)?);
-    // `positions` says where each usable entry is on the disk. `recorded` says where the usable entries begin and end;
-    // the new segment starts with a record of that. `unusable` ranges from the first missing entry to the last entry
-    // that was found after it.
     let SalvagedIndex { index: positions, recorded, unusable } = salvaged;
     if let Some(unusable) = unusable {
         let what = format!("this entry is missing, so the later ones up to {} cannot be used", unusable.end());
         damage.push(StorageError::Damaged { file: disk.path_of(""), offset: 0, index: Some(*unusable.start()), what });
     }
 
-    // Every log needs a segment to append to, even if nothing is appended. It is a new file, not a preallocated spare.
+    // Every log needs a segment to append to, even if nothing is appended.
     let sequence = sequences.last().map_or(1, |last| last.saturating_add(1));
     let spare = None;
     let (segment, end) = create_segment(disk, options, spare, sequence, &recorded)?;
@@ -69,8 +62,7 @@ pub fn salvage(
     Ok((Memory::new(positions, segments, sequence, options), tail))
 }
 
-/// Open a segment and replay its readable records. If it does not open, the error is added to `damage`. One cause is a
-/// file that is shorter than its header says, so a second attempt follows after the length is restored.
+/// A segment may fail to open because its file is truncated, so a second attempt follows after the length is restored.
 fn salvage_segment(
     disk: &dyn Disk,
     sequence: u32,
@@ -85,7 +77,6 @@ fn salvage_segment(
             open_segment(disk, sequence)?
         }
     };
-    // A row describes one record: its kind, its entry and its position.
     replay.apply(&readable_rows(&segment)?);
     Ok(segment)
 }
@@ -98,7 +89,7 @@ fn restore_length(disk: &dyn Disk, sequence: u32) -> io::Result<()> {
     file.read_at(0, &mut bytes)?;
     match SegmentHeader::decode(&bytes) {
         Ok(header) => file.preallocate(header.bytes),
-        // The header is damaged. The caller's next attempt to open the segment reports that.
+        // The caller's next attempt to open the segment reports the damaged header.
         Err(_) => Ok(()),
     }
 }

@@ -1,13 +1,7 @@
-//! Recovers the last *segment*, the log's newest file, at a start: separates torn writes from corruption, cuts off torn
-//! writes, and makes the rest durable.
+//! Recovers the last segment: separates torn writes from corruption, cuts off torn writes, and makes the rest durable.
 //!
-//! A *torn write* is one that a crash has interrupted. It was never acknowledged, so it can be dropped. *Corruption* is
-//! damage to records that were durable, and must be repaired.
-//!
-//! To tell them apart, each record says how far the segment was synced when the record was written. The largest of
-//! these offsets is the *proven* offset. Damage before it is corruption, and damage after it is a torn write. A
-//! [`Scan`] lists the records with intact headers, and each range between them whose headers are damaged, a [`Gap`].
-//! For example:
+//! The *proven* offset is the largest that any record names as synced. Damage before it is corruption, and damage after
+//! it is a torn write. For example:
 //!
 //! ```text
 //! entry 41 │ gap │ entry 43 │ entry 44 │ entry 45 with a wrong body │ entry 46
@@ -18,9 +12,8 @@
 //! write, and is cut off together with entry 46. Entry 44 is intact, but may exist only in the page cache, so it is
 //! written again and synced.
 //!
-//! Some damage may hide acknowledged records that nothing can replace: a gap that held a vote, a gap at the end of the
-//! log that no other node can fill, or an end that the disk cannot read. Then the log does not open. These cases are
-//! checked before the first write, so that they leave the segment unchanged.
+//! The cases in which the log does not open are checked before the first write, so that they leave the segment
+//! unchanged.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,8 +32,8 @@ use crate::segment::scan::{Ending, Gap, Scan, ScannedRecord, gap_damage, is_inta
 use crate::segment::seal::rows_of;
 use keelfs_base::bugs::{self, Bug};
 
-/// Open the last segment, and add its records to `replay`, which rebuilds the log's index. Returns the place where the
-/// writer continues. If the last entries were corrupt, also returns their copies, which were fetched from other nodes.
+/// Open the last segment, and add its records to `replay`. If the last entries were corrupt, also returns their copies
+/// from other nodes.
 pub fn open_tail(
     disk: &dyn Disk,
     segment: Arc<Segment>,
@@ -53,17 +46,14 @@ pub fn open_tail(
     let proven = scan.durable.max(state_end);
     let Gaps { corrupt, torn } = Gaps::split_at(&scan, proven);
 
-    // Fail if corruption hides a control record, such as a vote, or last entries that no other node supplies.
     replay.check_corrupt_gaps(&segment, &scan, corrupt)?;
     let fetched = fetch_lost_end(&segment, &scan, corrupt, fetch)?;
 
-    // Cut off the torn writes, and make the unproven records before them durable.
     let torn_at = first_torn_write(&segment, &scan, proven, torn)?;
     check_end_is_readable(&segment, &scan, torn_at)?;
     prepare_for_appends(disk, &segment, &mut scan, torn_at)?;
     rewrite(&segment, proven, scan.end)?;
 
-    // The fetched entries follow the remaining records.
     let mut tail = tail_after_records(segment, &scan, state_end)?;
     replay.apply(&tail.rows);
     for entry in &fetched {
@@ -73,18 +63,13 @@ pub fn open_tail(
     Ok((tail, fetched))
 }
 
-/// The gaps of the segment, by their cause.
 struct Gaps<'a> {
-    /// Those that begin before the proven offset.
     corrupt: &'a [Gap],
-    /// All later ones.
     torn: &'a [Gap],
 }
 
 impl Gaps<'_> {
     fn split_at(scan: &Scan, proven: u64) -> Gaps<'_> {
-        // A deliberate bug that the tests must find: corruption is cut off like a torn write, so acknowledged entries
-        // are lost.
         if bugs::is_enabled(Bug::TruncatedDamage) {
             return Gaps { corrupt: &[], torn: &scan.gaps };
         }
@@ -94,8 +79,6 @@ impl Gaps<'_> {
     }
 }
 
-/// The end of the State record, with which every segment begins. It repeats the vote, and the last
-/// appended, committed and purged entries.
 fn state_record_end(segment: &Segment, scan: &Scan) -> Result<u64, StorageError> {
     match scan.records.first() {
         Some(first) if first.header.kind == RecordKind::State => Ok(first.position.end()),
@@ -103,8 +86,7 @@ fn state_record_end(segment: &Segment, scan: &Scan) -> Result<u64, StorageError>
     }
 }
 
-/// What the writer needs to continue after the records of `scan`, which are all durable. Also enters these records in
-/// the segment's `bounds`.
+/// The records of `scan` must all be durable. Also enters them in the segment's `bounds`.
 fn tail_after_records(segment: Arc<Segment>, scan: &Scan, state_end: u64) -> Result<Tail, StorageError> {
     let recorded = recorded_state(&segment, &scan.records)?;
     let rows = rows_of(scan);
@@ -112,8 +94,7 @@ fn tail_after_records(segment: Arc<Segment>, scan: &Scan, state_end: u64) -> Res
         segment.bounds.add(row);
     }
 
-    // Each header counts the segment's control records (votes, truncations and the like), and the writer continues that
-    // count. The State record is the first of them, hence the default of 1.
+    // The State record is the first control record, hence the default of 1.
     let controls = scan.records.last().map_or(1, |record| record.header.controls);
     // A record that was cut off proves nothing any more, so compute the proven offset again. If that offset is before
     // `end`, the next record that the writer appends proves the rest.
@@ -121,8 +102,7 @@ fn tail_after_records(segment: Arc<Segment>, scan: &Scan, state_end: u64) -> Res
     Ok(Tail { segment, end: scan.end, proven, controls, rows, recorded })
 }
 
-/// Clear what follows the last valid record, and allocate the rest of the segment. `torn_at` is the start of the first
-/// torn write, if there is one.
+/// Clear what follows the last valid record, and allocate the rest of the segment.
 fn prepare_for_appends(
     disk: &dyn Disk,
     segment: &Segment,
@@ -132,13 +112,13 @@ fn prepare_for_appends(
     zero_unreadable(segment, scan, torn_at.unwrap_or(scan.end))?;
     match torn_at {
         Some(at) => cut(disk, segment, scan, at)?,
-        // The process ended after it had sealed this segment as full, and before it had created the next one.
+        // The process ended after it had sealed this segment, and before it had created the next one.
         None if scan.ending == Ending::Seal => remove_seal(segment, scan)?,
         None => {}
     }
 
     // If the data directory was copied, the file may have holes where nothing was written yet. Allocate them now, so
-    // that no later append finds the disk full. If it is full already, files of the log's reserve make room.
+    // that no later append finds the disk full.
     retry_when_full(&|| delete_spare_in_recovery(disk), || allocate(&*segment.file, segment.header.bytes))
         .map_err(|e| segment.io("allocate", e))
 }
@@ -164,24 +144,22 @@ fn fetch_lost_end(
     Ok(fetched)
 }
 
-/// Whether a record after the gap continues the log, and so shows how many entries the gap held.
 fn is_followed_by_entry(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageError> {
     let (before, after) = scan.records_around(gap);
     let last_before = recorded_state(segment, before)?.last.map(|last| last.index);
     Ok(after.iter().any(|record| match record.header.kind {
         RecordKind::Entry => true,
-        // A Repair record is the copy of a damaged entry. If its index is above that of the last entry before the gap,
-        // an earlier recovery has fetched it for this gap.
+        // If the index is above that of the last entry before the gap, an earlier recovery has fetched the copy for
+        // this gap.
         RecordKind::Repair => Some(record.header.id.index) > last_before,
         _ => false,
     }))
 }
 
-/// Fetch the entries of a gap at the end of the log. The gap is reported as damage unless other nodes have committed
-/// entries that fill it exactly.
+/// The gap is reported as damage unless other nodes have committed entries that fill it exactly.
 ///
-/// An exact fit does not prove that the gap held the fetched entries: it may have held different entries of the same
-/// length. That is harmless. Only one entry is committed at each index, so the lost entries were then never committed.
+/// The gap may have held different entries of the same length. That is harmless. Only one entry is committed at each
+/// index, so the lost entries were then never committed.
 fn fetch_gap(segment: &Segment, scan: &Scan, gap: &Gap, fetch: &FetchEntries) -> Result<Vec<Entry>, StorageError> {
     let damage = || gap_damage(segment, scan, gap);
     let (before, after) = scan.records_around(gap);
@@ -228,16 +206,14 @@ fn fetch_successor(last: Option<EntryId>, committed: Option<u64>, fetch: &FetchE
 fn may_differ_at(ours: EntryId, committed: Option<u64>, fetched: &[Entry]) -> bool {
     match fetched.iter().find(|entry| entry.id.index == ours.index) {
         Some(theirs) => theirs.id != ours,
-        // That node has not sent its entry at this index. Only a committed entry is the same on all nodes.
+        // Only a committed entry is the same on all nodes.
         None => committed.is_none_or(|committed| ours.index > committed),
     }
 }
 
-/// Whether a gap held a single record that was a *copy* of earlier data. Then no new entry is lost. An Import record is
-/// the copy of an entry's body, and a Repair record that of a whole entry.
+/// Whether a gap held a single Import or Repair record. Then no new entry is lost.
 ///
-/// The header at the start of the gap is damaged, so no single field is reliable. The fields are trusted only if they
-/// all agree: the kind is that of a copy, the index is that of an earlier entry, and the lengths fill the gap exactly.
+/// The header at the start of the gap is damaged, so its fields are trusted only if they all agree.
 fn held_only_a_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageError> {
     // The header cannot be decoded, so its fields are read by their offsets in `segment::format`.
     let head = segment.read_or_zeros(gap.at, gap.at + HEADER_BYTES as u64, &mut BTreeSet::new())?;
@@ -257,7 +233,7 @@ fn held_only_a_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, S
     Ok(is_copy && is_of_earlier_entry && fills_gap)
 }
 
-/// The start of the first torn write, if there is one: the first damaged header, command or body from `proven` on.
+/// The offset of the first damaged header, command or body from `proven` on.
 fn first_torn_write(
     segment: &Segment,
     scan: &Scan,
@@ -283,7 +259,6 @@ fn first_torn_write(
     Ok(torn_header_at)
 }
 
-/// An error if the disk cannot read the end of the log. A disk loses data in *pieces*, aligned ranges of 4 KiB.
 fn check_end_is_readable(segment: &Segment, scan: &Scan, torn_at: Option<u64>) -> Result<(), StorageError> {
     let unreadable_at = match torn_at {
         // The cut would be in the middle of an unreadable piece. Such a piece can only be overwritten as a whole, which

@@ -1,15 +1,14 @@
 //! Which entries a segment holds or truncates.
 //!
-//! A truncation erases nothing on disk. It is a record of its own in the newest *segment*, a file of the log, and each
-//! start applies it again to the entries before it. For example, segment 7 holds entry 42, and segment 8 holds a record
-//! that truncates the log from 42 on. If segment 8 were removed before segment 7, a restart would find entry 42 again.
-//! So a segment must stay while it truncates entries of an older segment. [`IndexBounds`] shows when that may be so.
+//! A truncation erases nothing on disk. It is a record of its own, and each start applies it again to the entries
+//! before it. For example, segment 7 holds entry 42, and segment 8 truncates the log from 42 on. If segment 8 were
+//! removed before segment 7, a restart would find entry 42 again. So a segment must stay while it truncates entries of
+//! an older segment. [`IndexBounds`] shows when that may be so.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::format::{RecordKind, SealRow};
 
-/// The highest entry in a segment, and the lowest index from which a record in the segment truncates the Raft log.
 pub struct IndexBounds {
     /// One more than the highest index of an entry; 0 without entries.
     entries_end: AtomicU64,
@@ -24,11 +23,9 @@ impl Default for IndexBounds {
 }
 
 impl IndexBounds {
-    /// Widen the bounds for a record, given as its row in the segment's table of contents. A Repair record is a new
-    /// copy of a damaged entry, and counts as an entry.
     pub fn add(&self, row: &SealRow) {
-        // For an entry, `next` is one more than its index. The row of a truncation names the last entry that stays, so
-        // `next` is the first truncated index. If no entry stays, the row has the index `u64::MAX`, which wraps to 0.
+        // The row of a truncation names the last entry that stays, so `next` is the first truncated index. If no entry
+        // stays, the row has the index `u64::MAX`, which wraps to 0.
         let next = row.id.index.wrapping_add(1);
         match row.kind {
             RecordKind::Truncate => self.truncated_from.fetch_min(next, Ordering::Relaxed),
@@ -41,18 +38,15 @@ impl IndexBounds {
         self.entries_end.load(Ordering::Relaxed)
     }
 
-    /// Whether the segment has neither entries nor truncations.
     pub fn is_empty(&self) -> bool {
         self.entries_end() == 0 && !self.truncates()
     }
 
-    /// Whether the segment has a truncation.
     pub fn truncates(&self) -> bool {
         self.truncates_below(u64::MAX)
     }
 
-    /// Whether the segment truncates from an index below `older_end`. The caller passes the highest
-    /// [`entries_end`](Self::entries_end) of some older segments, to learn whether the truncation may affect them.
+    /// Whether a truncation may affect older segments, whose highest [`entries_end`](Self::entries_end) is `older_end`.
     pub fn truncates_below(&self, older_end: u64) -> bool {
         self.truncated_from.load(Ordering::Relaxed) < older_end
     }

@@ -1,12 +1,7 @@
-//! The bytes of a *segment*, one of the files in which the log is stored.
+//! The bytes of a segment.
 //!
-//! A segment is a sequence of *records*. Most are Raft entries; [`RecordKind`] lists the others, such as the State
-//! record at the start of each segment, and the Seal record, a table of contents that ends a full segment. The
-//! *sequence* is the number of a segment, which is also in the file's name.
-//!
-//! A record has a header, a table of checksums, a *command* and a *body*. The header and the table are together the
-//! *head*. In an entry, the command says what to do, and the body has the file data, if any. In other records, the
-//! command holds the record's own data, such as a vote.
+//! A record has a header, a table of checksums, a command and a body. The header and the table are together the *head*.
+//! In records other than entries, the command holds the record's own data, such as a vote.
 //!
 //! The layout gives the offset and the length of each field. All numbers are little-endian.
 //!
@@ -34,22 +29,21 @@
 //! which its body belongs. A Truncate record has the id of the last entry that it keeps. In all other records, the id
 //! is zero.
 //!
-//! Records start at multiples of 64 bytes and never cross segments. A body of 64 KiB or more starts at a multiple of
-//! 4 KiB, so that a hole can be punched in its place.
+//! Records start at multiples of 64 bytes and never cross segments. A body of 64 KiB or more starts at a multiple of 4
+//! KiB, so that a hole can be punched in its place.
 //!
 //! A segment may contain bytes that only look like records: the file may be reused from an older segment, and a user
-//! may store a copy of a segment in keelfs. So, as in SQLite's WAL, each new segment has another random *salt*. The
-//! checksum of a record header covers the salt and the record's offset. A record from another segment, or from another
-//! place in the same segment, then has a wrong checksum.
+//! may store a copy of a segment in keelfs. So, as in SQLite's WAL, each new segment has another random *salt*. A
+//! record from another segment, or from another place in the same segment, then has a wrong checksum.
 //!
 //! Two fields of a record tell recovery about the records before it. For example, the record at offset 4096 is damaged:
 //!
-//! * If a later record has `durable` 8192, the damaged record was synced. So the disk has corrupted it, and it is not
-//!   merely a write that a crash interrupted. `durable` is an offset and not a log index. So it works for all kinds of
-//!   records, also for votes, and also if the damaged header no longer shows its index.
+//! * If a later record has `durable` 8192, the damaged record was synced, and is no torn write. `durable` is an offset
+//!   and not a log index. So it works for all kinds of records, also for votes, and also if the damaged header no
+//!   longer shows its index.
 //! * A peer can replace a lost entry, but not a lost *control record*: a vote, a truncation, a purge, or a State or
-//!   Seal record. So each header counts the control records up to itself. If the record before the damage and the entry
-//!   after it both have the count 3, the damaged range held no control record.
+//!   Seal record. If the record before the damage and the entry after it both have the count 3, the damaged range held
+//!   no control record.
 
 use std::ops::Range;
 
@@ -61,33 +55,28 @@ use keelfs_base::limits::BODY_CHECKSUM_BYTES;
 pub const FORMAT: u32 = 2;
 /// Bytes of a segment header, a record header and a trailer.
 pub const HEADER_BYTES: usize = 64;
-/// Records start at multiples of this number of bytes.
 pub const RECORD_ALIGN: u64 = 64;
 /// Bodies of at least this size are aligned, and their space is released when they are no longer needed.
 pub const LARGE_BODY_BYTES: u32 = 64 << 10;
 const LARGE_BODY_ALIGN: u64 = 4 << 10;
-/// Bytes of one row of a Seal record.
 pub const ROW_BYTES: usize = 40;
-/// Largest segment, in bytes. Every offset in a segment, including its end, must fit into 32 bits.
+/// Every offset in a segment, including its end, must fit into 32 bits.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 31;
 
-/// Largest index that is accepted. No log reaches it, and arithmetic on smaller indexes does not overflow.
+/// No log reaches this index, and arithmetic on smaller indexes does not overflow.
 const INDEX_MAX: u64 = 1 << 62;
 
 const SEGMENT_MAGIC: &[u8; 8] = b"keelseg\0";
 const TRAILER_MAGIC: &[u8; 8] = b"keelseal";
 const RECORD_MAGIC: &[u8; 4] = b"kREC";
 
-/// The kind of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum RecordKind {
-    /// An entry of the Raft log: command and body.
     Entry = 1,
-    /// A body without its entry: a copy from a peer, or a body that compaction has moved.
+    /// A copy of a body from a peer, or a body that compaction has moved.
     Import = 2,
-    /// A *mark*: how far the log is known to be committed. The writer also appends a mark if no other record follows a
-    /// sync, so that the field `durable` of some header says how far that sync went.
+    /// How far the log is known to be committed.
     Mark = 3,
     /// The node's Raft vote, which replaces the previous one.
     Vote = 4,
@@ -98,8 +87,7 @@ pub enum RecordKind {
     /// The first record of every segment. It repeats the current vote, and the last committed, the last appended and
     /// the last purged entry, so that older segments can be removed.
     State = 7,
-    /// The last record of a full segment: a table of contents, with a [`SealRow`] for each entry, import, truncation
-    /// and repair. It spares recovery reading the whole segment.
+    /// The last record of a full segment, with its [`SealRow`]s.
     Seal = 8,
     /// An intact copy of an entry of the Raft log, received from a peer. It replaces the damaged record of that entry.
     Repair = 9,
@@ -111,13 +99,10 @@ impl RecordKind {
         [Entry, Import, Mark, Vote, Truncate, Purge, State, Seal, Repair].into_iter().find(|kind| *kind as u8 == byte)
     }
 
-    /// Whether this is a *control record*: a vote, a truncation, a purge, or the first or last record of a segment.
-    /// A lost entry can be fetched from a peer again, but a lost control record cannot.
     pub fn is_control(self) -> bool {
         !matches!(self, RecordKind::Entry | RecordKind::Import | RecordKind::Mark | RecordKind::Repair)
     }
 
-    /// Whether the Seal record lists records of this kind.
     pub fn has_seal_row(self) -> bool {
         matches!(self, RecordKind::Entry | RecordKind::Import | RecordKind::Truncate | RecordKind::Repair)
     }
@@ -134,7 +119,6 @@ pub struct SegmentHeader {
     pub next_index: u64,
 }
 
-/// Why a file header is not accepted.
 #[derive(Debug, PartialEq, Eq)]
 pub enum HeaderError {
     Invalid(&'static str),
@@ -188,7 +172,6 @@ impl SegmentHeader {
         Ok(header)
     }
 
-    /// Encode the trailer of this segment, which points to the Seal record.
     pub fn trailer(&self, seal_offset: u32) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..8].copy_from_slice(TRAILER_MAGIC);
@@ -210,7 +193,6 @@ impl SegmentHeader {
     }
 }
 
-/// Where a record is, and the lengths of its parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// The sequence of the segment. Sequences begin at 1, so 0 means that the record is not written yet.
@@ -221,7 +203,6 @@ pub struct Position {
 }
 
 impl Position {
-    /// The position of an entry that is not written yet.
     pub fn unwritten(entry: &Entry) -> Position {
         let body_bytes = match &entry.body {
             Body::Bytes(body) => body.len() as u32,
@@ -234,7 +215,6 @@ impl Position {
         self.segment != 0
     }
 
-    /// Bytes of the head: the header and the table of checksums.
     pub fn head_bytes(&self) -> usize {
         HEADER_BYTES + table_bytes(self.body_bytes)
     }
@@ -250,17 +230,14 @@ impl Position {
         if self.body_bytes >= LARGE_BODY_BYTES { end.next_multiple_of(LARGE_BODY_ALIGN) } else { end }
     }
 
-    /// Where the command is in a buffer that begins with the record.
     pub fn command_in_record(&self) -> Range<usize> {
         self.head_bytes()..self.head_bytes() + self.command_bytes as usize
     }
 
-    /// Where the body starts in a buffer that begins with the record.
     pub fn body_in_record(&self) -> usize {
         (self.body_at() - self.offset as u64) as usize
     }
 
-    /// The offset after the last byte of the body.
     pub fn body_end(&self) -> u64 {
         self.body_at() + self.body_bytes as u64
     }
@@ -276,7 +253,6 @@ impl Position {
     }
 }
 
-/// Bytes of the checksum table for a body of this length.
 pub fn table_bytes(body_bytes: u32) -> usize {
     4 * (body_bytes as usize).div_ceil(BODY_CHECKSUM_BYTES)
 }
@@ -286,19 +262,16 @@ pub fn table_bytes(body_bytes: u32) -> usize {
 pub struct RecordHeader {
     pub kind: RecordKind,
     pub id: EntryId,
-    /// The segment was synced up to this offset when the record was written.
     pub durable: u32,
-    /// The number of control records in the segment so far, including this record.
     pub controls: u32,
     pub command_bytes: u32,
     pub body_bytes: u32,
     pub command_crc: u32,
 }
 
-/// The id in the header of a record that refers to no entry, such as a vote.
 pub const NO_ID: EntryId = EntryId { term: 0, node: 0, index: 0 };
 
-/// Append the header and checksum table of a record at `offset` to `out`.
+/// Append the head of a record at `offset` to `out`.
 pub fn encode_record(segment: &SegmentHeader, offset: u32, record: &RecordHeader, body: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     out.resize(start + HEADER_BYTES, 0);
@@ -322,8 +295,6 @@ pub fn encode_record(segment: &SegmentHeader, offset: u32, record: &RecordHeader
     put_u32(head, 60, crc);
 }
 
-/// The checksum of a head. It also covers the salt and the position, so that a record is valid only in its own place.
-/// Bytes 60..64 of the head are left out, because they store this checksum.
 fn record_crc(segment: &SegmentHeader, offset: u32, head: &[u8]) -> u32 {
     let mut seed = [0; 16];
     put_u64(&mut seed, 0, segment.salt);
@@ -333,12 +304,12 @@ fn record_crc(segment: &SegmentHeader, offset: u32, head: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, &head[HEADER_BYTES..])
 }
 
-/// Whether magic and segment number are those of a record of this segment. Verifies no checksum.
+/// Verifies no checksum.
 pub fn has_record_magic(segment: &SegmentHeader, head: &[u8]) -> bool {
     head.len() >= HEADER_BYTES && &head[..4] == RECORD_MAGIC && get_u32(head, 4) == segment.sequence
 }
 
-/// The position of the record with this header of 64 bytes, if it fits in the segment. Verifies no checksum.
+/// The position of the record with this header, if it fits in the segment.
 pub fn unverified_position(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Option<Position> {
     if !has_record_magic(segment, head) {
         return None;
@@ -348,7 +319,7 @@ pub fn unverified_position(segment: &SegmentHeader, offset: u32, head: &[u8]) ->
     (position.end() <= segment.bytes).then_some(position)
 }
 
-/// Verify and decode a record header with its checksum table; `head` holds exactly these two.
+/// Verify and decode a head. `head` must hold nothing else.
 pub fn decode_record(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Option<RecordHeader> {
     let position = unverified_position(segment, offset, head)?;
     if head.len() != position.head_bytes() || get_u32(head, 60) != record_crc(segment, offset, head) {
@@ -367,7 +338,7 @@ pub fn decode_record(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Optio
     })
 }
 
-/// The id in the header of a truncation is the last entry that it keeps. If it keeps none, the id has this index.
+/// The index in the id of a truncation that keeps no entry.
 pub const KEEPS_NOTHING: u64 = u64::MAX;
 
 /// The id, unless its index is so large that no writer could have written it.
@@ -389,18 +360,15 @@ pub fn corrupt_block(head: &[u8], first: usize, blocks: &[u8]) -> Option<usize> 
     None
 }
 
-/// Whether all blocks of this body match the checksum table in `head`.
 pub fn is_body_intact(head: &[u8], body: &[u8]) -> bool {
     corrupt_block(head, 0, body).is_none()
 }
 
-/// One row of a Seal record, which describes one record of the segment. Offsets and lengths:
+/// One row of a Seal record. Offsets and lengths:
 ///
 /// ```text
 /// 0 8 index │ 8 8 term │ 16 8 node │ 24 4 offset │ 28 4 command bytes │ 32 4 body bytes │ 36 1 kind │ 37 3 zero
 /// ```
-///
-/// The id of a truncation is the last entry that it keeps, or has the index [`KEEPS_NOTHING`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealRow {
     pub kind: RecordKind,
@@ -440,8 +408,8 @@ impl SealRow {
     }
 }
 
-/// The content of a State record: the last purged, committed and appended entry, and the vote. Encoded as three
-/// optional ids (1 + 24 bytes each), a byte that is 1 if there is a vote, and the vote.
+/// The content of a State record. Encoded as three optional ids (1 + 24 bytes each), a byte that is 1 if there is a
+/// vote, and the vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordedState {
     pub purged: Option<EntryId>,
@@ -453,13 +421,12 @@ pub struct RecordedState {
 /// Bytes of an optional id.
 pub const ID_BYTES: usize = 25;
 
-/// The error for bytes that are no valid encoding of an id or of a [`RecordedState`].
 #[derive(Debug)]
 pub struct Undecodable;
 
 impl RecordedState {
     pub fn encode(&self) -> Vec<u8> {
-        // The capacity is an estimate: the three ids, and the size of a fourth for the vote.
+        // The capacity is an estimate.
         let mut out = Vec::with_capacity(4 * ID_BYTES);
         for id in [self.purged, self.committed, self.last] {
             out.extend_from_slice(&encode_id(id));
@@ -492,7 +459,6 @@ pub fn encode_id(id: Option<EntryId>) -> [u8; ID_BYTES] {
     bytes
 }
 
-/// Decode the result of [`encode_id`].
 pub fn decode_id(bytes: &[u8]) -> Result<Option<EntryId>, Undecodable> {
     if bytes.len() != ID_BYTES {
         return Err(Undecodable);

@@ -1,11 +1,7 @@
 //! One segment file.
 //!
-//! A segment is a preallocated file with a sequence of records ([`mod@format`]). Its number is called its *sequence*.
-//! A caller finds the [`Position`] of a record in the log's index in memory, and reads the record here.
-//!
-//! The writer appends to the newest segment. When that is full, the writer [*seals*](seal) it: it adds a Seal record,
-//! a table of contents. The table has one *row* for each stored entry or *body* (an entry's file data), and for each
-//! *truncation*, which removes entries from the end of the Raft log.
+//! A segment is a preallocated file of records ([`mod@format`]). Its number is called its *sequence*. A caller finds
+//! the [`Position`] of a record in the log's index in memory, and reads the record here.
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -36,18 +32,15 @@ use crate::disk::DiskFile;
 use crate::error::StorageError;
 use format::{HEADER_BYTES, LARGE_BODY_BYTES, Position, ROW_BYTES, SegmentHeader};
 
-/// Unreadable parts of a file are located in pieces of this size and alignment, the smallest unit that the kernel
+/// Unreadable parts of a file are located in *pieces* of this size and alignment, the smallest unit that the kernel
 /// reads.
 pub const PIECE_BYTES: u64 = 4 << 10;
-/// Bytes that [`Segment::is_hole`] reads at a time.
 const HOLE_READ_BYTES: u64 = 256 << 10;
 
-/// Name of the segment with this sequence.
 pub fn segment_name(sequence: u32) -> String {
     format!("{sequence:016}.seg")
 }
 
-/// The sequence number in the name of a segment; `None` for other files.
 pub fn segment_sequence(name: &str) -> Option<u32> {
     let digits = name.strip_suffix(".seg")?;
     let sequence = digits.parse().ok()?;
@@ -82,13 +75,12 @@ impl Loss {
 pub struct Segment {
     pub header: SegmentHeader,
     pub file: Arc<dyn DiskFile>,
-    /// The path of the file, for messages.
+    /// For messages.
     pub path: String,
     pub bounds: IndexBounds,
 }
 
 impl Segment {
-    /// Open a segment file and decode its header.
     pub fn open(file: Arc<dyn DiskFile>, path: String) -> Result<Segment, StorageError> {
         let io = |operation, source| StorageError::Io { operation, file: path.clone(), source };
         let damaged = |offset, what: String| StorageError::Damaged { file: path.clone(), offset, index: None, what };
@@ -114,7 +106,6 @@ impl Segment {
         self.file.release(&segment_name(self.header.sequence));
     }
 
-    /// Check whether somebody has deleted, replaced or truncated the open file.
     pub fn loss(&self) -> io::Result<Option<Loss>> {
         match self.file.has_name(&segment_name(self.header.sequence)) {
             Ok(true) => self.loss_by_length(self.file.length()),
@@ -134,18 +125,16 @@ impl Segment {
         }
     }
 
-    /// The error for damage at this offset of the segment.
     pub fn damaged(&self, offset: u64, index: Option<u64>, what: impl Into<String>) -> StorageError {
         StorageError::Damaged { file: self.path.clone(), offset, index, what: what.into() }
     }
 
-    /// The error for a failed operation on the segment; `operation` is a verb.
     pub fn io(&self, operation: &'static str, source: std::io::Error) -> StorageError {
         StorageError::Io { operation, file: self.path.clone(), source }
     }
 
-    /// Bytes that are free for records after the offset `end`. Space is left for a Seal record with `rows` rows, and
-    /// for the trailer at the end of the file, which points to the Seal record.
+    /// The bytes that are free for records after the offset `end`. Space is left for a Seal record with `rows` rows,
+    /// and for the trailer.
     pub fn free_bytes(&self, end: u64, rows: usize) -> u64 {
         // The header of the Seal record, the padding after its rows, and the trailer take at most 64 bytes each.
         let seal_bytes = rows * ROW_BYTES + 3 * HEADER_BYTES;
@@ -159,7 +148,6 @@ impl Segment {
         Ok(buffer)
     }
 
-    /// Turn the error of an unreadable part of the disk into damage. Other errors stay as they are.
     fn unreadable_as_damage(&self, index: u64, from: u64, error: StorageError) -> StorageError {
         match error {
             StorageError::Io { source, .. } if is_unreadable(&source) => {
@@ -177,7 +165,6 @@ impl Segment {
             other => return other,
         }
 
-        // Some part is unreadable. Read piece by piece to find out which.
         let mut buffer = vec![0; (to - from) as usize];
         let mut at = from;
         while at < to {
@@ -196,8 +183,8 @@ impl Segment {
         Ok(buffer)
     }
 
-    /// Whether this body looks as if the log had freed it by punching a hole: the body is large, because only large
-    /// bodies get holes, and it reads as zeros. So does a large body whose real content is all zeros.
+    /// Whether this body looks as if a reclaim had punched a hole in its place. So does a large body whose real content
+    /// is all zeros.
     pub fn is_hole(&self, position: &Position) -> bool {
         if position.body_bytes < LARGE_BODY_BYTES {
             return false;

@@ -1,18 +1,8 @@
 //! Verified reads of the records of a segment.
 //!
-//! A segment is a file of the log. Each *record* in it has these parts, and a [`Position`] says where they are:
-//!
-//! ```text
-//! │ head: a header, and a checksum for each 16 KiB block of the body │ command │ padding │ body │
-//! ```
-//!
-//! A position's `offset`, `command_at`, `body_at` and `body_end` count from the start of the segment. Its methods
-//! `…_in_record` count from the start of the record. The argument `index` is always the log index of the record.
-//!
-//! Disks damage data, so the reads of records return only verified bytes. For example, a read of 100 bytes of a body
-//! fetches the head and the block with those bytes. It checks that the head is intact and belongs to the expected
-//! entry, and that the block matches its checksum. A mismatch is [`StorageError::Damaged`], and so is a part of a
-//! record that the disk cannot read: a peer can repair both.
+//! A read checks that the head is intact and belongs to the expected entry, and that each block of the body that it
+//! needs matches its checksum. A mismatch is [`StorageError::Damaged`], and so is a part of a record that the disk
+//! cannot read: a peer can repair both.
 
 use bytes::Bytes;
 use keelfs_base::limits::BODY_CHECKSUM_BYTES;
@@ -23,7 +13,7 @@ use crate::entry::EntryId;
 use crate::error::StorageError;
 
 impl Segment {
-    /// The command and the body of entry `id`, whose record is at `position`, verified.
+    /// The command and the body of entry `id`.
     pub fn read_entry(&self, position: &Position, id: EntryId) -> Result<(Bytes, Bytes), StorageError> {
         let record = Bytes::from(self.read_record_bytes(id.index, position.offset as u64, position.body_end())?);
         let command = self.verified_command(position, id, &record)?;
@@ -32,18 +22,15 @@ impl Segment {
         Ok((command, body))
     }
 
-    /// Like [`read_entry`](Self::read_entry), but does not read the body.
     pub fn read_entry_command(&self, position: &Position, id: EntryId) -> Result<Bytes, StorageError> {
         let command_end = position.command_at() + position.command_bytes as u64;
         let record = Bytes::from(self.read_record_bytes(id.index, position.offset as u64, command_end)?);
         self.verified_command(position, id, &record)
     }
 
-    /// Verify the head and the command at the start of `record`, and that they belong to entry `id`.
     fn verified_command(&self, position: &Position, id: EntryId, record: &Bytes) -> Result<Bytes, StorageError> {
         let header = self.check_head(position, &record[..position.head_bytes()], RecordKind::Entry, id.index)?;
-        // `check_head` has compared only the index, because it also checks bodies that are stored without their
-        // entries, of which only the index is known. So compare the whole id here.
+        // `check_head` has compared only the index, because it also checks imports, which have no whole id.
         if header.id != id {
             return Err(self.damaged(position.offset as u64, Some(id.index), "record of another entry"));
         }
@@ -52,7 +39,7 @@ impl Segment {
         Ok(command)
     }
 
-    /// Bytes `from..to` of the body of the record at `position`, verified.
+    /// Bytes `from..to` of the body.
     pub fn read_body(
         &self,
         position: &Position,
@@ -61,7 +48,6 @@ impl Segment {
         from: u32,
         to: u32,
     ) -> Result<Bytes, StorageError> {
-        // Each checksum covers a block, so the range is widened to whole blocks.
         let first_block = from as usize / BODY_CHECKSUM_BYTES;
         let start = first_block * BODY_CHECKSUM_BYTES;
         let stop = (to as usize).next_multiple_of(BODY_CHECKSUM_BYTES).min(position.body_bytes as usize);
@@ -78,7 +64,7 @@ impl Segment {
         Ok(blocks.slice(from as usize - start..to as usize - start))
     }
 
-    /// The head of a record and bytes `start..stop` of its small body, with one read. Not verified.
+    /// The head of a record and bytes `start..stop` of its body. Not verified.
     fn read_small_body(
         &self,
         position: &Position,
@@ -93,7 +79,6 @@ impl Segment {
         Ok((head, buffer.slice(body_start + start..body_start + stop)))
     }
 
-    /// The head of a record and bytes `start..stop` of its large body, with one read each. Not verified.
     fn read_large_body(
         &self,
         position: &Position,
@@ -107,24 +92,21 @@ impl Segment {
         Ok((head.into(), blocks.into()))
     }
 
-    /// Header and checksum table of the record at `position`, verified.
     pub fn read_head(&self, position: &Position, kind: RecordKind, index: u64) -> Result<Vec<u8>, StorageError> {
         let head = self.read_record_bytes(index, position.offset as u64, position.command_at())?;
         self.check_head(position, &head, kind, index)?;
         Ok(head)
     }
 
-    /// The checksum of the command according to the head of the record at `position`. `None`: the head is damaged.
+    /// `None`: the head is damaged.
     pub fn command_crc(&self, position: &Position, head: &[u8]) -> Option<u32> {
         decode_record(&self.header, position.offset, head).map(|header| header.command_crc)
     }
 
-    /// Like [`read`](Self::read), for a record of this index: a part that the disk cannot read is reported as damage.
     fn read_record_bytes(&self, index: u64, from: u64, to: u64) -> Result<Vec<u8>, StorageError> {
         self.read(from, to).map_err(|error| self.unreadable_as_damage(index, from, error))
     }
 
-    /// Verify the head, the command and the body of a whole record.
     pub(super) fn check_record(
         &self,
         position: &Position,
@@ -138,8 +120,6 @@ impl Segment {
         self.check_blocks(position, head, 0, &record[position.body_in_record()..], index)
     }
 
-    /// Verify a head, and that it has the expected kind, index and lengths. A Repair record is the intact copy of a
-    /// damaged entry, so it is accepted in place of an entry.
     fn check_head(
         &self,
         position: &Position,
@@ -173,7 +153,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Verify blocks of a body, from block number `first` on, against the checksums in `head`.
+    /// `blocks` begins with the block number `first`.
     fn check_blocks(
         &self,
         position: &Position,

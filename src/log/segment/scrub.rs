@@ -1,29 +1,26 @@
-//! How the *scrub*, the background task that verifies all records, reads them.
+//! How the scrub reads records.
 //!
-//! The log stores its *records* one after the other in large files, the *segments*. An intact copy in the page cache
-//! could hide damage on the disk, so the scrub bypasses that cache. But most records are small, and a read from the
-//! disk for each would load the disk too much. So the scrub reads ahead, into a buffer of its own.
+//! An intact copy in the page cache could hide damage on the disk, so the scrub bypasses that cache. But most records
+//! are small, and a read from the disk for each would load the disk too much. So the scrub reads ahead, into a buffer
+//! of its own.
 
 use super::Segment;
 use super::format::{Position, RecordKind};
 use crate::error::StorageError;
 
-/// Bytes that [`ReadAhead`] reads at a time.
 const AHEAD_BYTES: u64 = 256 << 10;
 
 /// The read-ahead buffer of the scrub.
 #[derive(Default)]
 pub struct ReadAhead {
-    /// The number (`sequence`) of the segment that `bytes` are from. `None`: the buffer is not valid.
+    /// The sequence of the segment that `bytes` are from. `None`: the buffer is not valid.
     segment: Option<u32>,
-    /// The offset of `bytes` in that segment.
     from: u64,
     bytes: Vec<u8>,
 }
 
 impl ReadAhead {
-    /// Bytes `from..to` of a segment. Unless the buffer has them, it is filled from `from` on. `None` if the range
-    /// exceeds the segment, or if the read fails, which may be because of bytes after `to`.
+    /// `None` if the range exceeds the segment, or if the read fails, which may be because of bytes after `to`.
     fn get(&mut self, segment: &Segment, from: u64, to: u64) -> Option<&[u8]> {
         let is_same_segment = self.segment == Some(segment.header.sequence);
         let covers_range = self.from <= from && to <= self.from + self.bytes.len() as u64;
@@ -36,14 +33,12 @@ impl ReadAhead {
             self.segment = Some(segment.header.sequence);
             self.from = from;
         }
-        // The buffer begins at or before `from`: it covered the range already, or was just filled from there.
         self.bytes.get((from - self.from) as usize..(to - self.from) as usize)
     }
 }
 
 impl Segment {
-    /// Read the whole record at `position` from the disk, bypassing the page cache. Verify all its checksums, and that
-    /// it has this kind and this log index. A record that the disk cannot read counts as damaged too.
+    /// Verify the whole record at `position`. A record that the disk cannot read counts as damaged too.
     pub fn verify(
         &self,
         position: &Position,

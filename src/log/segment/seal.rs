@@ -1,9 +1,8 @@
-//! Reads the table of contents of a *segment*, one file of the log.
+//! Reads the table of contents of a segment.
 //!
 //! When a segment is full, the writer *seals* it. It appends a Seal record, with one *row* for each record that holds
 //! an entry or a body, or that truncates the log. It also writes a *trailer* in the last bytes of the file, which
-//! points to the Seal record. So recovery and compaction learn the content of a segment without reading all of it. If
-//! the Seal record is damaged, a *scan*, which walks through the headers of all records, yields the same rows.
+//! points to the Seal record. So recovery and compaction learn the content of a segment without reading all of it.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +11,7 @@ use super::format::{HEADER_BYTES, ROW_BYTES, RecordKind, SealRow};
 use super::scan::{Scan, ScannedRecord, read_command, record_at, scan};
 use crate::error::StorageError;
 
-/// The rows of a sealed segment that are readable: from its Seal record, or if that is damaged, from its intact
-/// headers.
+/// The rows from the Seal record, or if that is damaged, from the intact headers.
 pub fn readable_rows(segment: &Segment) -> Result<Vec<SealRow>, StorageError> {
     match read_seal(segment)? {
         Some(rows) => Ok(rows),
@@ -21,7 +19,6 @@ pub fn readable_rows(segment: &Segment) -> Result<Vec<SealRow>, StorageError> {
     }
 }
 
-/// The rows of the records that a scan found.
 pub fn rows_of(scan: &Scan) -> Vec<SealRow> {
     scan.records.iter().filter_map(row_of).collect()
 }
@@ -31,24 +28,21 @@ fn row_of(record: &ScannedRecord) -> Option<SealRow> {
     header.kind.has_seal_row().then_some(SealRow { kind: header.kind, id: header.id, position })
 }
 
-/// The rows in the Seal record; `None` if the segment is not sealed, or the trailer or the Seal record is damaged.
+/// `None` if the segment is not sealed, or the trailer or the Seal record is damaged.
 pub fn read_seal(segment: &Segment) -> Result<Option<Vec<SealRow>>, StorageError> {
     let Some(offset) = read_trailer(segment)? else { return Ok(None) };
     let seal = record_at(segment, offset)?.filter(|record| record.header.kind == RecordKind::Seal);
     let Some(seal) = seal else { return Ok(None) };
-    // The rows are stored in the place where an entry has its command.
     let Some(encoded_rows) = read_command(segment, &seal)? else { return Ok(None) };
-    // One invalid row makes the whole result `None`.
     Ok(encoded_rows.chunks(ROW_BYTES).map(|row| SealRow::decode(&segment.header, row)).collect())
 }
 
 /// The offset of the Seal record according to the trailer; `None` if there is no valid trailer.
 pub fn read_trailer(segment: &Segment) -> Result<Option<u64>, StorageError> {
     let end = segment.header.bytes;
-    // Unreadable bytes read as zeros, which are no valid trailer. So their offsets are not needed.
+    // Unreadable bytes read as zeros, which are no valid trailer.
     let mut unreadable = BTreeSet::new();
     let bytes = segment.read_or_zeros(end - HEADER_BYTES as u64, end, &mut unreadable)?;
-    // The read returns exactly `HEADER_BYTES` bytes, so the conversion to an array always succeeds.
     let Ok(trailer) = bytes.as_slice().try_into() else { return Ok(None) };
     Ok(segment.header.read_trailer(trailer).map(u64::from))
 }

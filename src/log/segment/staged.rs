@@ -1,8 +1,7 @@
-//! Encoded records that wait for the next write.
+//! *Staged* records: those that are encoded in memory, and wait for the next vectored write.
 //!
-//! The writer collects, or *stages*, several records here, and then writes them with one vectored write. A record
-//! consists of a header with checksums, a command and a body. Headers, commands and small bodies are copied into one
-//! buffer, the *arena*. Large bodies are not copied: each becomes a slice of its own, between two slices of the arena.
+//! Heads, commands and small bodies are copied into one buffer, the *arena*. Large bodies are not copied: each becomes
+//! a slice of its own, between two slices of the arena.
 
 use std::io::IoSlice;
 
@@ -10,10 +9,8 @@ use bytes::Bytes;
 
 use super::format::{LARGE_BODY_BYTES, Position, RecordHeader, SegmentHeader, encode_record};
 
-/// Capacity that the arena keeps between writes, in bytes.
 const ARENA_BYTES_KEPT: usize = 1 << 20;
 
-/// The bytes of consecutive records.
 #[derive(Default)]
 pub struct StagedRecords {
     arena: Vec<u8>,
@@ -22,12 +19,11 @@ pub struct StagedRecords {
 }
 
 impl StagedRecords {
-    /// Begin with the header of a segment, for the first write to a new segment.
+    /// For the first write to a new segment.
     pub fn with_header(segment: &SegmentHeader) -> StagedRecords {
         StagedRecords { arena: segment.encode().to_vec(), bodies: Vec::new() }
     }
 
-    /// All staged bytes, in order.
     pub fn slices(&self) -> Vec<IoSlice<'_>> {
         let mut slices = Vec::with_capacity(2 * self.bodies.len() + 1);
         let mut from = 0;
@@ -40,7 +36,6 @@ impl StagedRecords {
         slices
     }
 
-    /// Add a record. Zeros before and after the body put the body and the next record where `position` says.
     pub fn push(
         &mut self,
         segment: &SegmentHeader,
@@ -49,7 +44,6 @@ impl StagedRecords {
         command: &[u8],
         body: &Bytes,
     ) {
-        // This adds only the header and the checksums of the body.
         encode_record(segment, position.offset, record, body, &mut self.arena);
         self.arena.extend_from_slice(command);
         let command_end = position.command_at() + command.len() as u64;

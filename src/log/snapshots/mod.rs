@@ -1,12 +1,7 @@
 //! The Raft snapshots of a log: writing, receiving, opening and verifying them.
 //!
-//! In this file, "snapshot" always means a Raft snapshot. It holds the state at one log index, so that the entries up
-//! to there can be *purged*: removed from the Raft log. It does not hold the data of files, which stays in the log's
-//! segment files. For example, a node writes a snapshot at entry 1000, and then purges its log up to 1000. Its next
-//! start loads the snapshot, and replays the entries from 1001 on. So a valid snapshot must always cover the *purge
-//! point*, the last purged entry.
-//!
-//! A snapshot is first *staged* under a temporary name, and then *published* by a rename ([`mod@file`]).
+//! A snapshot holds the state at one log index, but not the data of files, which stays in the segments. A valid
+//! snapshot must always cover the purge point.
 //!
 //! There are two locks. Publishing and opening hold the *snapshot lock*, because publishing removes the older
 //! snapshots, and another thread may be about to open one of them. A node that writes a snapshot of its own state holds
@@ -26,9 +21,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 impl Log {
-    /// Write a snapshot of the state up to the entry `last`. `meta` is the caller's description of the snapshot, and
-    /// `items` are its content, in opaque pieces of at most 8 MiB. They are streamed to one checksummed file, which is
-    /// synced and renamed into place; then older snapshots are removed.
+    /// Stage and publish a snapshot of the state up to the entry `last`. Each item has at most 8 MiB.
     pub fn write_snapshot(
         &self,
         last: EntryId,
@@ -40,9 +33,8 @@ impl Log {
         self.publish(staged)
     }
 
-    /// Like [`write_snapshot`](Self::write_snapshot), but does not publish the snapshot. A node stages a snapshot from
-    /// another node first, so that it notices a full disk before anything depends on the snapshot. The caller must
-    /// stage only one at a time.
+    /// A node stages a snapshot from another node first, so that it finds a full disk before anything depends on the
+    /// snapshot. The caller must stage only one at a time.
     pub fn stage_snapshot(
         &self,
         last: EntryId,
@@ -58,7 +50,6 @@ impl Log {
         self.publish(staged)
     }
 
-    /// Write a snapshot to the file `temporary`. On a full disk, files of the log's reserve are deleted to make room.
     fn stage(
         &self,
         temporary: String,
@@ -69,7 +60,7 @@ impl Log {
         file::stage(&self.shared.disk, temporary, last, meta, items, &|| self.shared.delete_spare())
     }
 
-    /// Publish a snapshot, and remember its id and size. The caller holds the snapshot lock.
+    /// The caller holds the snapshot lock.
     fn publish(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
         let id = staged.id().clone();
         let published = staged.publish();
@@ -93,7 +84,7 @@ impl Log {
         self.newest_file().and_then(|file| file.length().ok()).unwrap_or(0)
     }
 
-    /// When the newest snapshot was written. `None`: there is none.
+    /// When the newest snapshot was written.
     pub fn snapshot_time(&self) -> Option<SystemTime> {
         self.newest_file()?.modified().ok()
     }
@@ -105,9 +96,8 @@ impl Log {
         self.shared.disk.open(name).ok()
     }
 
-    /// The id of the newest snapshot. It usually comes from memory, without waiting for a snapshot that is being
-    /// written or read. If no snapshot was opened or written yet, or if the newest was found damaged, this reads the
-    /// file like [`open_snapshot`](Self::open_snapshot).
+    /// The id usually comes from memory, without waiting for a snapshot that is being written or read. If no snapshot
+    /// was opened or written yet, or if the newest was found damaged, this reads the file.
     pub fn newest_snapshot(&self) -> Result<Option<SnapshotId>, StorageError> {
         let known = self.runner.newest_snapshot.lock().clone();
         match known {
@@ -122,9 +112,8 @@ impl Log {
         let _not_while_written = self.runner.snapshot_lock.lock();
         let opened = file::open_newest(&*self.shared.disk);
 
-        // Suppose that snapshot 2000 was skipped as damaged, snapshot 1000 was opened, and the log is purged up to
-        // 2000. If the id of snapshot 1000 were cached, `newest_snapshot` would return it without the check below, and
-        // hide the loss. So the id is cached only if no snapshot was skipped.
+        // The id is cached only if no snapshot was skipped. Otherwise `newest_snapshot` would return an older id
+        // without the check below, and hide the loss.
         *self.runner.newest_snapshot.lock() = match &opened {
             Ok(NewestSnapshot { reader: Some(reader), skipped_damage: None }) => Some(reader.id()),
             _ => None,
@@ -142,11 +131,11 @@ impl Log {
         }
     }
 
-    /// The highest index up to which this directory holds everything: the last entry of the log or of the newest
-    /// snapshot; 0 if there is neither. A snapshot that cannot be read does not count.
+    /// The highest index up to which this directory holds everything; 0 if it is empty. A snapshot that cannot be read
+    /// does not count.
     ///
-    /// A node that lags publishes a snapshot from another node, and then purges its log up to that snapshot. If the
-    /// process ends between these two steps, the snapshot is ahead of the log.
+    /// The snapshot is ahead of the log if the process ended between publishing a snapshot from another node and
+    /// purging its log.
     pub fn highest_index(&self) -> u64 {
         let snapshot_end = match self.newest_snapshot() {
             Ok(Some(snapshot)) => Some(snapshot.last.index),
@@ -157,7 +146,6 @@ impl Log {
     }
 
     /// An error if the newest snapshot does not cover the purge point, which means that a snapshot file is missing.
-    /// `purged` is the purge point, and `newest` is the last entry of that snapshot.
     ///
     /// The caller must have read `purged` before `newest`. In the other order, a new snapshot and a purge between the
     /// two reads would look like a missing file.
@@ -170,8 +158,7 @@ impl Log {
         Err(StorageError::Damaged { file: self.shared.disk.path_of(""), offset: 0, index, what })
     }
 
-    /// Read the newest snapshot file completely, bypassing the page cache, and verify it. Returns its size; 0 without a
-    /// snapshot.
+    /// Verify the newest snapshot file, bypassing the page cache. Returns its size; 0 without a snapshot.
     pub fn verify_snapshot(&self) -> Result<u64, StorageError> {
         let newest = {
             let _not_while_written = self.runner.snapshot_lock.lock();
@@ -190,7 +177,6 @@ impl Log {
     }
 }
 
-/// Whether a snapshot that ends with the entry `snapshot` covers all purged entries, if there are any.
 fn covers(snapshot: Option<EntryId>, purged: Option<EntryId>) -> bool {
     let Some(purged) = purged else { return true };
     snapshot.is_some_and(|last| last.index >= purged.index)

@@ -1,13 +1,4 @@
-//! The steps of one *batch*: all the jobs that the [writer](super) takes from its queue at once, to share one sync.
-//!
-//! The writer *stages* their records (encodes them in memory), *flushes* them to the file, and syncs the file. Then it
-//! *completes* the jobs: it notes where the records are, and calls the callbacks that report success.
-//!
-//! After a crash, recovery must tell a damaged durable record from an interrupted write. Damage in a part of the file
-//! that is known to have been synced cannot be an interrupted write. So each record says how far the file was synced
-//! before it, and thereby *proves* that sync. For example, a batch ends at offset 8192, so `synced` becomes 8192. When
-//! the next batch is flushed, `proven` becomes 8192 too. If no batch follows, the writer writes a *mark* as the proof:
-//! a small record that also names the last committed entry. Nobody waits for such a mark.
+//! The steps of one batch or mark of the [writer](super).
 
 use keelfs_base::bugs::{self, Bug};
 
@@ -20,7 +11,6 @@ use crate::memory::queue::{Batch, Job, SYNC_TIMING};
 impl Writer {
     /// Write and sync a batch, and call its callbacks. On an error, they are left uncalled in the [`Failure`].
     pub(super) fn write_batch(&mut self, batch: Batch) -> Result<(), Failure> {
-        // A deliberate bug that the tests must find: a vote is acknowledged without a sync, so a crash can lose it.
         let skips_sync = bugs::is_enabled(Bug::VoteNotSynced) && batch.jobs.iter().all(Job::is_vote_or_callback);
 
         let mut completions = Vec::with_capacity(batch.jobs.len());
@@ -40,7 +30,6 @@ impl Writer {
         Ok(())
     }
 
-    /// Flush and sync the staged records, with a mark if the last committed entry has changed.
     fn make_durable(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
         if committed != self.recorded.committed {
             self.stage_mark(committed)?;
@@ -48,15 +37,13 @@ impl Writer {
         self.flush()?;
         let unsynced = self.synced..self.end;
         if !unsynced.is_empty() {
-            // After small batches, this fills the next blocks of the file with zeros. Later syncs of those blocks are
-            // then faster, because the file system need not update its own metadata for them.
             self.zeros.write_ahead(&self.segment, unsynced)?;
         }
         self.sync()
     }
 
-    /// Write a mark, unless the records already say how far the log is durable and committed. The mark is not synced:
-    /// if a crash loses it, no acknowledged data is lost, only the proof that the last batch was durable.
+    /// The mark is not synced: if a crash loses it, no acknowledged data is lost, only the proof that the last batch
+    /// was durable.
     pub(super) fn write_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
         if self.has_unproven_sync() || committed != self.recorded.committed {
             self.stage_mark(committed)?;
@@ -65,7 +52,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Write the staged records to the file, without a sync. Staging has already advanced `self.end` past them.
+    /// Staging has already advanced `self.end` past the records.
     pub(super) fn flush(&mut self) -> Result<(), StorageError> {
         let mut slices = self.staged.slices();
         let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
@@ -80,12 +67,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Make the flushed records durable.
     pub(super) fn sync(&mut self) -> Result<(), StorageError> {
         if self.synced >= self.end {
             return Ok(());
         }
-        // A deliberate bug that the tests must find skips the sync, so a crash can lose acknowledged entries.
         if !bugs::is_enabled(Bug::AcknowledgeBeforeSync) {
             let _timer = self.shared.syncs.begin(SYNC_TIMING);
             self.segment.file.sync_data().map_err(|e| self.segment.io("sync", e))?;
@@ -94,8 +79,7 @@ impl Writer {
         Ok(())
     }
 
-    /// After the sync: enter the positions of the records in the log's index, the table in memory that says where each
-    /// entry and body is stored. Then call the callbacks without the lock.
+    /// The callbacks are called without the lock.
     fn complete(&mut self, completions: Vec<Completion>) {
         let mut memory = self.shared.memory.lock();
         let mut callbacks = Vec::new();
@@ -109,8 +93,7 @@ impl Writer {
         // Entries stay in the cache at least until they are durable, so it may be over its limit.
         memory.cache.evict();
         memory.active_free_bytes = self.segment.free_bytes(self.end, self.rows.len());
-        // The log frees a segment if the index knows no needed record in it. That test is safe only for segments before
-        // `batch_segment`, where the index knows all records. The next batch begins in the current segment.
+        // The next batch begins in the current segment.
         memory.batch_segment = self.segment.header.sequence;
         drop(memory);
 

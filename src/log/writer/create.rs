@@ -1,11 +1,8 @@
 //! Creates the files of new segments.
 //!
-//! A segment begins with a header and a *State record*, which repeats the vote, and the last purged, committed and
-//! appended entry. Recovery cannot do without the header and the State record of the newest segment. So a new segment
-//! is written and synced under another name, and only then renamed. A crash leaves either no new segment, or one that
-//! begins correctly.
-//!
-//! Usually the file exists already, as a *spare*: the log keeps a few preallocated files as a reserve for a full disk.
+//! Recovery cannot do without the header and the State record of the newest segment. So a new segment is written and
+//! synced under another name, and only then renamed. A crash leaves either no new segment, or one that begins
+//! correctly.
 
 use std::io;
 use std::sync::Arc;
@@ -20,8 +17,7 @@ use crate::segment::staged::StagedRecords;
 use crate::segment::{IndexBounds, Segment, segment_name};
 use crate::space::{allocate, rename};
 
-/// Create the segment with the number `sequence`, from the file named `spare` if one is given. Its State record
-/// contains `recorded`. Returns the segment and the offset of its next record.
+/// Returns the segment and the offset of its next record.
 pub fn create_segment(
     disk: &dyn Disk,
     options: &Options,
@@ -39,7 +35,6 @@ pub fn create_segment(
     };
 
     let (file, temporary) = open_file(disk, spare, sequence).map_err(|e| io("create", e))?;
-    // A new file gets its blocks here. A spare has them already, and keeps them.
     allocate(&*file, header.bytes).map_err(|e| io("allocate", e))?;
 
     let (staged, end) = stage_beginning(&header, recorded);
@@ -65,10 +60,8 @@ fn stage_beginning(header: &SegmentHeader, recorded: &RecordedState) -> (StagedR
     let record = RecordHeader {
         kind: RecordKind::State,
         id: NO_ID,
-        // Nothing of the segment is synced yet.
         durable: 0,
-        // Each header counts the segment's *control records* so far: those that no peer could replace, such as votes.
-        // The State record is the first of them.
+        // The State record is the first control record.
         controls: 1,
         command_bytes: position.command_bytes,
         body_bytes: 0,
@@ -92,10 +85,7 @@ fn open_file(disk: &dyn Disk, spare: Option<String>, sequence: u32) -> io::Resul
     Ok((disk.create(&temporary)?, temporary))
 }
 
-/// The *salt* of a segment: a random number that enters the checksum of each record header. A spare may be the file of
-/// a removed segment, and still contain its records. Under the new salt, those records have wrong checksums.
-///
-/// The salt is derived from [`Options::seed`] with the finalizer of splitmix64.
+/// The finalizer of splitmix64.
 fn salt(seed: u64, sequence: u32) -> u64 {
     let mut x = seed.wrapping_add((sequence as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

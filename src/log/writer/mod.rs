@@ -1,21 +1,16 @@
 //! The writer: turns the queued jobs into records, appends them to the newest, *active* segment, and makes them
 //! durable.
 //!
-//! A sync is slow, so the writer takes all queued jobs as one *batch*. For example, the entries 41 and 42 are queued,
-//! each with a callback. The writer
+//! A sync is slow, so the writer takes all queued jobs as one *batch*. It
 //!
-//! 1. *stages* both records: it encodes them in memory,
+//! 1. stages their records,
 //! 2. *flushes* them to the file with one vectored write,
 //! 3. syncs the file,
-//! 4. enters their positions in the log's index in memory, and calls the callbacks in order.
+//! 4. *completes* the jobs: it enters their positions in the index, and calls the callbacks in order.
 //!
-//! After a crash, recovery must know whether a damaged record was durable, or its write was only interrupted. So each
-//! record says how far the segment was synced when the record was written: the next batch *proves* that entries 41 and
-//! 42 were durable. If no batch follows, the writer appends a *mark* as the proof. That is a small record, which also
-//! names the last committed entry.
-//!
-//! When a segment is full, the writer *seals* it with a table of contents, the Seal record, and continues in a new
-//! segment.
+//! Recovery must know whether a damaged record was durable. So each record says how far the segment was synced when the
+//! record was written: the next batch *proves* the sync of this one. If no batch follows, the writer appends a *mark*
+//! as the proof. That is a small record, which also names the last committed entry.
 //!
 //! Invariants:
 //!
@@ -49,10 +44,9 @@ use crate::segment::staged::StagedRecords;
 use completion::Completion;
 use zeros::Zeros;
 
-/// Appends to the log. A log has one writer, and the offsets in it refer to the active segment.
+/// A log has one writer, and the offsets in it refer to the active segment.
 pub struct Writer {
     shared: Arc<Shared>,
-    /// The active segment.
     segment: Arc<Segment>,
     /// Offset of the next record.
     end: u64,
@@ -60,17 +54,13 @@ pub struct Writer {
     synced: u64,
     /// The written records prove that everything below this offset is durable.
     proven: u64,
-    /// The number of *control records* in the segment: votes, truncations, purges, and State and Seal records. Each
-    /// record stores this count, so that recovery can tell whether a damaged range held a control record. Other nodes
-    /// can replace a lost entry, but not a lost vote.
+    /// The number of control records in the segment.
     controls: u32,
-    /// The table of contents so far, for the Seal record of the segment.
+    /// For the Seal record.
     rows: Vec<SealRow>,
-    /// The vote, and the last purged, committed and appended entry, as of all staged and written records. The next
-    /// segment repeats them in its first record, the State record.
+    /// For the State record of the next segment, as of all staged and written records.
     recorded: RecordedState,
     staged: StagedRecords,
-    /// Writes zeros ahead of small batches, which makes their syncs faster.
     zeros: Zeros,
 }
 
@@ -85,7 +75,7 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// The tail of a new segment, which holds only its State record. That record ends at `end`.
+    /// `end` is the end of the State record.
     pub(crate) fn of_new_segment(segment: Arc<Segment>, end: u64, recorded: RecordedState) -> Tail {
         Tail { segment, end, proven: end, controls: 1, rows: Vec::new(), recorded }
     }
@@ -94,9 +84,7 @@ impl Tail {
 /// An error that closes the log for writing, and the jobs of the batch that it has interrupted.
 struct Failure {
     error: StorageError,
-    /// What was left to do for the jobs whose records were staged already.
     staged: Vec<Completion>,
-    /// The rest of the batch.
     unstaged: Vec<Job>,
 }
 
@@ -137,8 +125,7 @@ impl Writer {
         }
     }
 
-    /// Do the next piece of work without waiting, for a writer that has no thread of its own. False if there was no
-    /// work, or the log has failed.
+    /// Do the next piece of work without waiting. False if there was no work, or the log has failed.
     pub fn pump(&mut self) -> bool {
         if self.shared.memory.lock().failed.is_some() {
             return false;
@@ -151,7 +138,6 @@ impl Writer {
         true
     }
 
-    /// Whether the last sync went further than any written record says.
     fn has_unproven_sync(&self) -> bool {
         self.synced > self.proven
     }

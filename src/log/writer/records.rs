@@ -1,13 +1,5 @@
-//! Encodes each change of the log as a record, at the end of the log's newest file. Each file is called a *segment*.
-//!
-//! A [`Job`] is a queued change of the log. Its record is only *staged* here: encoded in memory, until the next *flush*
-//! writes it to the file. Staging also keeps two summaries up to date:
-//!
-//! * `rows` is the segment's table of contents. A full segment ends with a Seal record, which holds these rows, and a
-//!   *trailer*, which points to that record. If a record would leave no space for both, it goes into a new segment.
-//! * `recorded` is the vote, and the last appended, purged and committed entry. The next segment begins with a copy.
-//!
-//! [`crate::segment::format`] lists the kinds of records. A record that needs no entry's id has [`NO_ID`], all zeros.
+//! Stages the record of each [`Job`] at the end of the active segment, and keeps the writer's `rows` and `recorded` up
+//! to date.
 
 use bytes::Bytes;
 
@@ -21,7 +13,7 @@ use crate::segment::format::{
 };
 
 impl Writer {
-    /// Stage the record of a job. Returns what remains to be done after the sync, if anything.
+    /// Returns what remains to be done after the sync, if anything.
     pub(super) fn stage_job(&mut self, job: Job) -> Result<Option<Completion>, StorageError> {
         match job {
             Job::Entry { id, serial, command, body } => {
@@ -30,12 +22,11 @@ impl Writer {
                 Ok(Some(Completion::Entry { index: id.index, serial, position }))
             }
             Job::Import { index, serial, body } => {
-                // An import is a body without its entry, so it has only a log index: no term, no node and no command.
                 let position = self.stage(RecordKind::Import, EntryId { index, ..NO_ID }, &[], &body)?;
                 Ok(Some(Completion::Import { index, serial, position }))
             }
             Job::Repair { id, serial, command, body } => {
-                // A repair is a new copy of an entry that the log holds already, so `recorded.last` does not change.
+                // The log holds this entry already, so `recorded.last` does not change.
                 let position = self.stage(RecordKind::Repair, id, &command, &body)?;
                 Ok(Some(Completion::Entry { index: id.index, serial, position }))
             }
@@ -45,8 +36,8 @@ impl Writer {
                 Ok(None)
             }
             Job::Truncate { last } => {
-                // `last` is stored twice: as the record's data, and as its id. Recovery needs the id for a sealed
-                // segment, where it reads only the table of contents, which has the ids of records but not their data.
+                // `last` is stored twice: as the record's data, and as its id. Of a sealed segment, recovery reads only
+                // the rows, which have the ids of records but not their data.
                 let id = last.unwrap_or(EntryId { index: KEEPS_NOTHING, ..NO_ID });
                 self.stage_data(RecordKind::Truncate, id, &encode_id(last))?;
                 self.recorded.last = last;
@@ -65,19 +56,16 @@ impl Writer {
         }
     }
 
-    /// Stage a *mark*: a record that names the last committed entry.
     pub(super) fn stage_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
         self.stage_data(RecordKind::Mark, NO_ID, &encode_id(committed))?;
         self.recorded.committed = committed;
         Ok(())
     }
 
-    /// Stage a record that has no body, and has its data in the place of an entry's command.
     fn stage_data(&mut self, kind: RecordKind, id: EntryId, data: &[u8]) -> Result<(), StorageError> {
         self.stage(kind, id, data, &Bytes::new()).map(drop)
     }
 
-    /// Stage one record. If the segment is full, continue in the next one.
     fn stage(&mut self, kind: RecordKind, id: EntryId, command: &[u8], body: &Bytes) -> Result<Position, StorageError> {
         if !self.fits(&self.next_position(command, body)) {
             self.roll_over()?;
@@ -90,14 +78,12 @@ impl Writer {
         self.stage_at(kind, id, position, command, body);
         if kind.has_seal_row() {
             let row = SealRow { kind, id, position };
-            // The bounds note which entries the segment holds or truncates. They decide when it may be removed.
             self.segment.bounds.add(&row);
             self.rows.push(row);
         }
         Ok(position)
     }
 
-    /// The position that a record with this content would get at the end of the segment.
     pub(super) fn next_position(&self, command: &[u8], body: &Bytes) -> Position {
         Position {
             segment: self.segment.header.sequence,
@@ -116,11 +102,8 @@ impl Writer {
         trailer_end <= self.segment.header.bytes
     }
 
-    /// Encode a record for the next flush. The caller has made sure that it fits.
+    /// The caller has made sure that the record fits.
     pub(super) fn stage_at(&mut self, kind: RecordKind, id: EntryId, position: Position, command: &[u8], body: &Bytes) {
-        // Two fields of each header help recovery to judge damage before this record. `durable`, the offset up to which
-        // the segment is synced, tells damage from an interrupted write. `controls` counts the *control records*, such
-        // as votes, which no peer can replace. A jump in that count shows that such a record was lost.
         self.controls += kind.is_control() as u32;
         let record = RecordHeader {
             kind,

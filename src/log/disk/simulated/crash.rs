@@ -1,8 +1,7 @@
 //! What survives on a simulated disk when the power fails.
 //!
 //! Everything that was synced survives. The unsynced changes consist of *pieces*, which survive or vanish
-//! independently: each sector of a write is a piece, and so is each other change. For example, of a write of three
-//! sectors only the second may reach the disk. The test chooses the surviving pieces with a [`Survival`].
+//! independently: each sector of a write is a piece, and so is each other change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,19 +15,16 @@ pub enum Survival {
     /// The changes survive in the order of the calls, until this many written bytes have survived. Changes of names and
     /// lengths count as no bytes.
     Prefix(u64),
-    /// A random subset of the changes and of the sectors of writes, drawn with this seed.
+    /// A random subset of the pieces, drawn with this seed.
     Random(u64),
     /// A bit mask: the pieces are numbered in the order of the calls, and piece `n` survives if bit `n % 64` is set.
-    /// `unsynced_pieces` counts the pieces.
     Subset(u64),
 }
 
 impl DiskState {
-    /// The disk that the next process finds: the durable state, and those unsynced changes that `survival` selects.
+    /// The disk that the next process finds.
     pub(crate) fn after_crash(&self, survival: Survival) -> DiskState {
-        // Begin with what is durable, and apply the surviving changes to it. Changes of names go into `next`. Changes
-        // of contents go into `inodes`, which joins `next` only at the end, when it is known which files have a name.
-        // `fired` counts the injected faults of all processes on this disk, so it is carried over.
+        // `inodes` joins `next` only at the end, when it is known which files have a name.
         let names = self.durable_names.clone();
         let mut next = DiskState { names, capacity: self.capacity, fired: self.fired, ..DiskState::default() };
         let mut inodes = self.inodes.clone();
@@ -51,7 +47,6 @@ impl DiskState {
         next
     }
 
-    /// Let the changes survive in order, until `bytes_left` written bytes have survived.
     fn keep_prefix(&mut self, inodes: &mut BTreeMap<u64, Inode>, changes: &[Change], mut bytes_left: u64) {
         for change in changes {
             if bytes_left == 0 && change.written_bytes() > 0 {
@@ -62,7 +57,7 @@ impl DiskState {
         }
     }
 
-    /// Let some pieces of the changes survive. `survives` is called with the number of each piece, in order.
+    /// `survives` is called with the number of each piece, in order.
     fn keep_pieces(
         &mut self,
         inodes: &mut BTreeMap<u64, Inode>,
@@ -77,7 +72,6 @@ impl DiskState {
         }
     }
 
-    /// Let a change survive: apply it to the durable content in `inodes`, or to the names of this disk.
     fn keep(&mut self, inodes: &mut BTreeMap<u64, Inode>, change: &Change) {
         match change.inode() {
             Some(inode) => inodes.entry(inode).or_default().apply_durable(change),
@@ -85,8 +79,6 @@ impl DiskState {
         }
     }
 
-    /// Complete the disk after a crash: add those of `inodes` that still have a name. The next process sees exactly
-    /// their durable content.
     fn add_surviving_files(&mut self, inodes: BTreeMap<u64, Inode>) {
         self.durable_names = self.names.clone();
         let named: BTreeSet<u64> = self.names.values().copied().collect();
@@ -112,7 +104,6 @@ impl DiskState {
     }
 }
 
-/// Split a write into its sectors. Any other change is one piece.
 fn pieces(change: &Change) -> Vec<Change> {
     match change {
         Change::Write { inode, offset, bytes } => sectors(*offset, bytes)
@@ -123,7 +114,6 @@ fn pieces(change: &Change) -> Vec<Change> {
     }
 }
 
-/// The first `bytes_max` bytes of a write. Any other change stays whole.
 fn prefix(change: &Change, bytes_max: u64) -> Change {
     match change {
         Change::Write { inode, offset, bytes } => {
@@ -145,7 +135,6 @@ impl Random {
         Random { state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1 }
     }
 
-    /// The next number, in `0..bound`.
     fn below(&mut self, bound: u64) -> u64 {
         self.state ^= self.state >> 12;
         self.state ^= self.state << 25;

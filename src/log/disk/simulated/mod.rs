@@ -1,9 +1,5 @@
 //! A disk in memory for tests. It can lose, tear and reorder unsynced writes, fail, fill up, and become damaged.
 //!
-//! A real disk cannot be made to lose power at a chosen write. For example, a test appends entries, lets the power fail
-//! during the fifth change ([`SimulatedDisk::halt_after`]), and opens the log again on the result of
-//! [`SimulatedDisk::crash`]. All acknowledged entries must still be there.
-//!
 //! The disk is deterministic: what survives a crash follows from a [`Survival`] that the caller gives. A crash returns
 //! a new disk with what survived, and switches the old disk *off*: its reads and writes fail from then on. So threads
 //! of the crashed process that still run cannot change what the next process finds.
@@ -30,7 +26,6 @@ pub struct SimulatedDisk {
     state: Arc<Mutex<DiskState>>,
 }
 
-/// An open file of a simulated disk.
 struct SimulatedFile {
     state: Arc<Mutex<DiskState>>,
     inode: u64,
@@ -42,7 +37,7 @@ impl SimulatedDisk {
     }
 
     /// Simulate a power failure. Returns a new disk with everything that was synced, and what `survival` selects of the
-    /// rest. This disk is switched off.
+    /// rest.
     pub fn crash(&self, survival: Survival) -> SimulatedDisk {
         let mut state = self.state.lock();
         state.off = true;
@@ -58,8 +53,7 @@ impl SimulatedDisk {
         SimulatedDisk { state: Arc::new(Mutex::new(next)) }
     }
 
-    /// An independent disk with everything that was written, synced or not. Unlike [`kill`](Self::kill), this leaves
-    /// the original on, so a test can damage many copies of one disk in different ways.
+    /// Like [`kill`](Self::kill), but leaves the original on.
     pub fn copy(&self) -> SimulatedDisk {
         SimulatedDisk { state: Arc::new(Mutex::new(self.state.lock().next_process())) }
     }
@@ -69,7 +63,6 @@ impl SimulatedDisk {
         self.state.lock().operations_left = Some(operations);
     }
 
-    /// Whether the power has failed, or the process that used this disk was killed.
     pub fn is_off(&self) -> bool {
         self.state.lock().off
     }
@@ -104,7 +97,6 @@ impl SimulatedDisk {
     pub fn flip_bit(&self, name: &str, offset: u64, bit: u8) -> bool {
         self.with_inode(name, |inode| {
             let mut is_flipped = false;
-            // `now` is the content that the process reads.
             for content in [&mut inode.now, &mut inode.durable] {
                 if let Some(byte) = content.get_mut(offset as usize) {
                     *byte ^= 1 << (bit % 8);
@@ -115,9 +107,8 @@ impl SimulatedDisk {
         })
     }
 
-    /// Make the blocks of this range unreadable: reads fail with EIO. So do writes to a part of such a block, because
-    /// Linux would have to read the rest; a write to the whole block makes it readable again. False if there is no such
-    /// file.
+    /// Make reads of the blocks of this range fail with EIO, until they are overwritten completely. False if there is
+    /// no such file.
     #[cfg(test)]
     pub(crate) fn make_unreadable(&self, name: &str, offset: u64, bytes: u64) -> bool {
         self.with_inode(name, |inode| {
@@ -126,7 +117,7 @@ impl SimulatedDisk {
         })
     }
 
-    /// Change a file, and return the result of `change`. False if the file does not exist.
+    /// False if the file does not exist.
     fn with_inode(&self, name: &str, change: impl FnOnce(&mut Inode) -> bool) -> bool {
         let mut state = self.state.lock();
         let Some(number) = state.names.get(name).copied() else { return false };
@@ -138,18 +129,14 @@ impl SimulatedDisk {
         self.state.lock().counters
     }
 
-    /// How often the faults that a test has injected, as with [`fail_write_after`](Self::fail_write_after), have taken
-    /// effect.
     pub fn fired(&self) -> Fired {
         self.state.lock().fired
     }
 
-    /// Written bytes that are not synced yet.
     pub fn unsynced_bytes(&self) -> u64 {
         self.state.lock().unsynced.iter().map(Change::written_bytes).sum()
     }
 
-    /// Number of unsynced changes, where each sector of a write counts. Each may survive a crash without the others.
     #[cfg(test)]
     pub(crate) fn unsynced_pieces(&self) -> u32 {
         self.state.lock().unsynced.iter().map(Change::pieces).sum()
@@ -172,8 +159,7 @@ impl Disk for SimulatedDisk {
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state.lock();
         state.check_name(name)?;
-        // The name always gets a new inode, with the next unused number. So an existing file is replaced instead of
-        // truncated, which is equivalent unless a process has the file open.
+        // An existing file is replaced instead of truncated, which is equivalent unless a process has the file open.
         let inode = state.inodes.last_key_value().map_or(1, |(last, _)| last + 1);
         state.inodes.insert(inode, Inode::default());
         state.change(Change::Link { name: name.into(), inode })?;
@@ -205,8 +191,6 @@ impl Disk for SimulatedDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let mut state = self.state.lock();
-        // A limited capacity is an injected fault. It can take effect without any ENOSPC, because the caller may see
-        // here that the disk is full, and then not write. So this call counts as an effect of the fault too.
         if state.capacity.is_some() {
             state.fired.free_space_reports += 1;
         }
@@ -221,7 +205,6 @@ impl Disk for SimulatedDisk {
 impl DiskFile for SimulatedFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
         let mut state = self.state.lock();
-        // As on XFS, the whole range must fit into the free space, even if the file has some of its blocks already.
         if state.free_bytes() < bytes {
             return Err(state.no_space());
         }
@@ -236,12 +219,10 @@ impl DiskFile for SimulatedFile {
 
         let mut state = self.state.lock();
         state.check_space(self.inode, offset, bytes.len() as u64)?;
-        // This fails if the write covers only a part of an unreadable block (see `make_unreadable`).
         state.inodes.entry(self.inode).or_default().prepare_overwrite(offset, bytes.len() as u64)?;
         state.counters.writes += 1;
         state.counters.bytes_written += bytes.len() as u64;
 
-        // A write that is planned to fail still writes its first half.
         let result = state.check_write();
         if result.is_err() {
             bytes.truncate(bytes.len() / 2);
@@ -272,7 +253,6 @@ impl DiskFile for SimulatedFile {
 
     fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
         let mut state = self.state.lock();
-        // As on XFS, punching a hole needs a free block.
         if state.free_bytes() < BLOCK_BYTES {
             return Err(state.no_space());
         }

@@ -1,11 +1,5 @@
 //! The content of a simulated disk: what the process sees, what is durable, and the changes between the two.
 //!
-//! Each file has two contents, and the directory has two sets of names. For example, a write changes [`Inode::now`] at
-//! once, and is added to [`DiskState::unsynced`]. A sync of that file applies the write to [`Inode::durable`] too. A
-//! crash starts from the durable state, and applies any part of the unsynced changes.
-//!
-//! The faults that a test requests take effect here too: a full disk, a failed write or sync, and a power failure.
-//!
 //! A test may open the log on the disk several times, with a crash or a kill in between. Each such use is a *process*.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +10,6 @@ use std::ops::Range;
 pub const BLOCK_BYTES: u64 = 4096;
 /// A crash keeps or loses a sector as a whole.
 const SECTOR_BYTES: u64 = 512;
-/// Free space that a disk without a capacity reports.
 const UNBOUNDED_FREE_BYTES: u64 = 1 << 50;
 
 /// Calls and bytes so far, for the current process.
@@ -37,14 +30,13 @@ pub struct Fired {
     pub failed_syncs: u64,
     /// Calls that failed with ENOSPC.
     pub full: u64,
-    /// Calls that asked for the free space while the disk had a limited capacity. A process can notice a full disk in
+    /// Calls that asked for the free space while the disk had a limited capacity. A process can find a full disk in
     /// this way too, without ever getting ENOSPC.
     pub free_space_reports: u64,
     /// Power failures during a change or a sync.
     pub halts: u64,
 }
 
-/// One file.
 #[derive(Clone, Default)]
 pub struct Inode {
     /// The content that the process sees.
@@ -53,11 +45,9 @@ pub struct Inode {
     pub durable: Vec<u8>,
     /// Allocated blocks, as the process sees them.
     pub blocks: BTreeSet<u64>,
-    /// Blocks that cannot be read until they are overwritten completely.
     pub unreadable: BTreeSet<u64>,
 }
 
-/// A change of a file or of a name. Files are identified by their inode numbers.
 #[derive(Clone)]
 pub enum Change {
     Write {
@@ -75,13 +65,12 @@ pub enum Change {
         offset: u64,
         bytes: u64,
     },
-    /// Give a new file its name.
     Link {
         name: String,
         inode: u64,
     },
-    /// Move the file `inode` from one name to another. The name `from` alone would not identify the file: a crash may
-    /// keep the rename, but lose the earlier change that gave the file that name.
+    /// The name `from` alone would not identify the file: a crash may keep the rename, but lose the earlier change that
+    /// gave the file that name.
     Rename {
         from: String,
         to: String,
@@ -92,7 +81,6 @@ pub enum Change {
     },
 }
 
-/// A call that is going to fail.
 #[derive(Clone, Copy)]
 pub struct PlannedError {
     /// The number of calls that still succeed before the failure.
@@ -100,7 +88,6 @@ pub struct PlannedError {
     pub errno: i32,
 }
 
-/// Everything about one simulated disk.
 #[derive(Clone, Default)]
 pub struct DiskState {
     pub inodes: BTreeMap<u64, Inode>,
@@ -108,18 +95,18 @@ pub struct DiskState {
     pub names: BTreeMap<String, u64>,
     /// The names at the last sync of the directory.
     pub durable_names: BTreeMap<String, u64>,
-    /// The changes that are not durable yet, in the order of the calls.
+    /// In the order of the calls.
     pub unsynced: Vec<Change>,
     pub counters: Counters,
     pub fired: Fired,
     /// The power has failed or the process was killed, so reads, changes and syncs fail.
     pub off: bool,
-    /// The number of operations that still succeed before the power fails. `None`: no power failure is planned.
+    /// The number of operations that still succeed before the power fails.
     pub operations_left: Option<u64>,
     pub failing_write: Option<PlannedError>,
     pub failing_sync: Option<PlannedError>,
     pub next_read_panics: bool,
-    /// The most bytes that may be allocated. `None`: there is no limit.
+    /// The most bytes that may be allocated.
     pub capacity: Option<u64>,
 }
 
@@ -132,7 +119,6 @@ impl Change {
         }
     }
 
-    /// The number of parts of this change that a crash keeps or loses independently: one for each sector of a write.
     #[cfg(test)]
     pub fn pieces(&self) -> u32 {
         match self {
@@ -164,7 +150,6 @@ fn punch(content: &mut [u8], offset: u64, bytes: u64) {
 }
 
 impl Inode {
-    /// Apply a change to the durable content.
     pub(crate) fn apply_durable(&mut self, change: &Change) {
         match change {
             Change::Write { offset, bytes, .. } => write(&mut self.durable, *offset, bytes),
@@ -180,7 +165,6 @@ impl Inode {
         self.blocks.extend(blocks(offset, bytes));
     }
 
-    /// EIO if one of these blocks is unreadable.
     pub(crate) fn check_readable(&self, mut blocks: Range<u64>) -> io::Result<()> {
         if blocks.any(|block| self.unreadable.contains(&block)) {
             Err(io::Error::from_raw_os_error(libc::EIO))
@@ -189,8 +173,8 @@ impl Inode {
         }
     }
 
-    /// Call this before the range is written. Unreadable blocks that the write covers completely become readable. An
-    /// error if it covers an unreadable block only in part, because Linux would have to read the rest of that block.
+    /// A write that covers an unreadable block only in part fails, because Linux would have to read the rest of that
+    /// block.
     pub(crate) fn prepare_overwrite(&mut self, offset: u64, bytes: u64) -> io::Result<()> {
         let complete = complete_blocks(offset, bytes);
         for block in blocks(offset, bytes).filter(|block| !complete.contains(block)) {
@@ -206,7 +190,6 @@ pub fn blocks(offset: u64, bytes: u64) -> Range<u64> {
     offset / BLOCK_BYTES..(offset + bytes).div_ceil(BLOCK_BYTES)
 }
 
-/// The blocks that lie completely within this range.
 fn complete_blocks(offset: u64, bytes: u64) -> Range<u64> {
     offset.div_ceil(BLOCK_BYTES)..(offset + bytes) / BLOCK_BYTES
 }
@@ -226,7 +209,6 @@ pub fn sectors(offset: u64, bytes: &[u8]) -> Vec<(u64, &[u8])> {
     pieces
 }
 
-/// Apply a change to the names of a directory. Changes of contents are ignored.
 pub fn apply_name(names: &mut BTreeMap<String, u64>, change: &Change) {
     match change {
         Change::Link { name, inode } => {
@@ -254,8 +236,6 @@ pub fn switched_off() -> io::Error {
 }
 
 impl DiskState {
-    /// A copy of this disk for the next process. The copy is switched on, its `counters` are zero, and it has no
-    /// planned faults. All else stays, including `fired` and the capacity.
     pub(crate) fn next_process(&self) -> DiskState {
         DiskState {
             counters: Counters::default(),
@@ -268,8 +248,7 @@ impl DiskState {
         }
     }
 
-    /// Count one change or sync. Returns whether the planned power failure happens during it; an error if the disk is
-    /// off already.
+    /// Returns whether the planned power failure happens during this operation.
     fn count_operation(&mut self) -> io::Result<bool> {
         if self.off {
             return Err(switched_off());
@@ -289,8 +268,7 @@ impl DiskState {
         }
     }
 
-    /// Make a change that is not durable yet. If the power fails during the change, the call fails, but the change may
-    /// still survive the crash.
+    /// If the power fails during the change, the call fails, but the change may still survive the crash.
     pub fn change(&mut self, change: Change) -> io::Result<()> {
         let interrupted = self.count_operation()?;
         match &change {
@@ -319,7 +297,7 @@ impl DiskState {
         if interrupted { Err(power_failure()) } else { Ok(()) }
     }
 
-    /// The allocated bytes of all files that have a name. A removed file takes no space, even if it is still open.
+    /// A removed file takes no space, even if it is still open.
     fn used_bytes(&self) -> u64 {
         let inodes = self.names.values().filter_map(|inode| self.inodes.get(inode));
         inodes.map(|inode| inode.blocks.len() as u64 * BLOCK_BYTES).sum()
@@ -329,7 +307,6 @@ impl DiskState {
         self.capacity.map_or(UNBOUNDED_FREE_BYTES, |capacity| capacity.saturating_sub(self.used_bytes()))
     }
 
-    /// ENOSPC if the disk has no space to write this range.
     pub fn check_space(&mut self, inode: u64, offset: u64, bytes: u64) -> io::Result<()> {
         let Some(capacity) = self.capacity else { return Ok(()) };
         let is_allocated = |block: &u64| self.inodes.get(&inode).is_some_and(|inode| inode.blocks.contains(block));
@@ -340,18 +317,15 @@ impl DiskState {
         Ok(())
     }
 
-    /// ENOSPC if the name is new and the disk has no free block, which a real directory may need to grow.
     pub fn check_name(&mut self, name: &str) -> io::Result<()> {
         if !self.names.contains_key(name) && self.free_bytes() < BLOCK_BYTES { Err(self.no_space()) } else { Ok(()) }
     }
 
-    /// Count a call that fails because the disk is full, and return its error.
     pub(crate) fn no_space(&mut self) -> io::Error {
         self.fired.full += 1;
         io::Error::from_raw_os_error(libc::ENOSPC)
     }
 
-    /// Count one write towards `failing_write`, and return the planned error if this write is the one to fail.
     pub(crate) fn check_write(&mut self) -> io::Result<()> {
         let result = count_down(&mut self.failing_write);
         if result.is_err() {
@@ -360,7 +334,6 @@ impl DiskState {
         result
     }
 
-    /// Count one sync towards `failing_sync`, and return the planned error if this sync is the one to fail.
     fn check_sync(&mut self) -> io::Result<()> {
         let result = count_down(&mut self.failing_sync);
         if result.is_err() {
@@ -369,7 +342,6 @@ impl DiskState {
         result
     }
 
-    /// Make the changes of one file durable.
     pub fn sync(&mut self, inode: u64) -> io::Result<()> {
         self.begin_sync()?;
 
@@ -388,7 +360,7 @@ impl DiskState {
         Ok(())
     }
 
-    /// Make all changes of names durable. Unlike a failed [`sync`](Self::sync), a failure here forgets no change.
+    /// Unlike a failed [`sync`](Self::sync), a failure here forgets no change.
     pub(crate) fn sync_names(&mut self) -> io::Result<()> {
         self.begin_sync()?;
         self.check_sync()?;
@@ -407,7 +379,6 @@ impl DiskState {
     }
 }
 
-/// Count one call; an error if it is the one that is planned to fail.
 fn count_down(planned: &mut Option<PlannedError>) -> io::Result<()> {
     match planned {
         Some(PlannedError { after: 0, errno }) => {

@@ -1,13 +1,4 @@
 //! How callers hand work to the writer, and how the writer waits for it.
-//!
-//! Only the log's *writer* writes records to the disk. A caller changes the log in memory and queues *jobs* for the
-//! writer, with a callback behind them, all under one lock. Then it wakes the writer, which takes the whole queue as a
-//! *batch*.
-//!
-//! Each batch also records two facts for the next start: the last committed entry, and how far the previous sync went.
-//! If one of these facts changes and no batch follows, the writer records them in a *mark*, a small record. So with an
-//! empty queue the writer sleeps for [`MARK_DELAY`] if a mark is needed, and otherwise until it is woken. The
-//! [parent module](super) explains why the next start needs these facts.
 
 use keelfs_base::telemetry::timings::Timings;
 use parking_lot::{Condvar, Mutex};
@@ -24,10 +15,9 @@ use crate::segment::format::{HEADER_BYTES, Position, ROW_BYTES};
 
 /// How long a writer with an empty queue waits for another batch before it writes a mark.
 const MARK_DELAY: Duration = Duration::from_millis(50);
-/// Space for the State record, with which each *segment*, a file of the log, begins. That record's largest part is a
-/// copy of the node's vote, with at most 1 KiB.
+/// Space for the State record, whose largest part is the vote, with at most 1 KiB.
 const STATE_BYTES_MAX: u32 = 2048;
-/// [`Shared::syncs`] can time several kinds of operations, which it numbers. Syncs are its only kind.
+/// The number of the only kind of operation that [`Shared::syncs`] times.
 pub const SYNC_TIMING: usize = 0;
 
 /// What the clones of a log and its writer share. Other modules add the methods for reads, space and maintenance.
@@ -35,15 +25,12 @@ pub struct Shared {
     pub disk: Arc<dyn Disk>,
     pub options: Options,
     pub memory: Mutex<Memory>,
-    /// Size of the newest Raft snapshot in bytes.
+    /// The size of the newest Raft snapshot.
     pub snapshot_bytes: AtomicU64,
-    /// How long the syncs of the writer took.
     pub syncs: Timings,
-    /// Held while disk space is allocated for a *spare*, an empty file in reserve for a future segment, or for a
-    /// segment that is not made from a spare. So a new spare cannot take the last free bytes while the writer needs
-    /// them for its next segment.
+    /// Held while disk space is allocated for a spare, or for a segment that is not made from a spare. So a new spare
+    /// cannot take the last free bytes while the writer needs them for its next segment.
     pub allocation_lock: Mutex<()>,
-    /// Wakes the writer.
     wake: Condvar,
 }
 
@@ -60,8 +47,8 @@ impl Shared {
         }
     }
 
-    /// Run `change`, which changes the state and queues jobs, and queue `done` behind these jobs, all in one step. If
-    /// the log has failed or `change` returns an error, `done` is called at once with the error.
+    /// Run `change`, and queue `done` behind its jobs, all in one step. If the log has failed or `change` returns an
+    /// error, `done` is called at once with the error.
     pub fn submit(&self, done: Done, change: impl FnOnce(&mut Memory) -> Result<(), StorageError>) {
         let mut memory = self.memory.lock();
         let changed = match &memory.failed {
@@ -81,7 +68,6 @@ impl Shared {
         }
     }
 
-    /// Wake the writer.
     pub fn wake(&self) {
         self.wake.notify_one();
     }
@@ -92,10 +78,10 @@ impl Shared {
         self.wake.notify_one();
     }
 
-    /// Block until the writer has work. `has_unproven_sync` says that no record tells yet how far the last sync went.
+    /// Block until the writer has work.
     pub(crate) fn next_work(&self, has_unproven_sync: bool) -> Work {
         let mut memory = self.memory.lock();
-        // When the mark is due. It is set only once, so that wake-ups do not postpone the mark.
+        // Set only once, so that wake-ups do not postpone the mark.
         let mut mark_at = None;
         loop {
             if !memory.queue.is_empty() {
@@ -112,7 +98,7 @@ impl Shared {
                 continue;
             }
 
-            // Delay the mark. If a batch arrives meanwhile, it records the same two facts, and no mark is needed.
+            // If a batch arrives meanwhile, it records the same facts, and no mark is needed.
             let deadline = *mark_at.get_or_insert_with(|| Instant::now() + MARK_DELAY);
             let is_due = self.wake.wait_until(&mut memory, deadline).timed_out();
             let has_other_work = !memory.queue.is_empty() || memory.closing;
@@ -122,7 +108,7 @@ impl Shared {
         }
     }
 
-    /// Like [`next_work`](Self::next_work) without waiting, for a writer that has no thread of its own.
+    /// Like [`next_work`](Self::next_work) without waiting.
     pub(crate) fn poll_work(&self, has_unproven_sync: bool) -> Option<Work> {
         let mut memory = self.memory.lock();
         if !memory.queue.is_empty() {
@@ -134,8 +120,7 @@ impl Shared {
         }
     }
 
-    /// An error if a record whose command and body have these lengths does not fit in an empty segment. `what` names
-    /// the record in the error.
+    /// `what` names the record in the error.
     pub fn check_size(&self, what: &str, command: usize, body: usize) -> Result<(), StorageError> {
         if self.fits_in_segment(command, body) {
             Ok(())
@@ -147,9 +132,8 @@ impl Shared {
     fn fits_in_segment(&self, command_bytes: usize, body_bytes: usize) -> bool {
         let Ok(command_bytes) = u32::try_from(command_bytes) else { return false };
         let Ok(body_bytes) = u32::try_from(body_bytes) else { return false };
-        // Lay the record out as the only one behind the State record; the segment's number does not matter. A full
-        // segment ends with a table of contents, here a header and one row, and with a trailer of `HEADER_BYTES` that
-        // points to the table. `margin` is a generous bound for both, with their padding.
+        // Lay the record out as the only one behind the State record. `margin` is a generous bound for a Seal record
+        // with one row and the trailer, with their padding.
         let position = Position { segment: 1, offset: STATE_BYTES_MAX, command_bytes, body_bytes };
         let margin = 4 * (HEADER_BYTES + ROW_BYTES) as u64;
         position.end() + margin <= self.options.segment_bytes

@@ -1,12 +1,4 @@
-//! The log in memory, and the changes to it.
-//!
-//! A change takes effect here at once, and queues a *job* for the *writer*, which writes the change to the disk later.
-//! For example, [`Memory::append`] enters an entry in the index, puts its bytes into the cache, and queues a
-//! [`Job::Entry`]. So the entry is readable before it is durable. The writer takes all queued jobs as one *batch*.
-//!
-//! An entry or a body may be replaced while its job is queued. So the job and the bytes in memory get the same
-//! *serial*, a number that is never used again. By the serial, the writer sees whether what it has written is still
-//! current. The [parent module](super) has an example.
+//! The log in memory, and the changes to it. A change takes effect here at once, and queues a job for the writer.
 
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -24,7 +16,6 @@ use crate::segment::{Loss, Segment};
 /// The first and last entries of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogState {
-    /// The *purge point*: the last entry that was removed from the beginning of the log.
     pub last_purged: Option<EntryId>,
     /// The last entry, or the purge point if the log is empty.
     pub last: Option<EntryId>,
@@ -32,7 +23,7 @@ pub struct LogState {
     pub durable: Option<EntryId>,
 }
 
-/// An *import* that is not durable yet. An import is a body that is stored without its entry, such as a peer's copy.
+/// An import that is not durable yet.
 pub struct QueuedImport {
     pub serial: u64,
     pub body: Bytes,
@@ -40,48 +31,42 @@ pub struct QueuedImport {
 
 /// The state of the log in memory. [`Shared`](super::Shared) holds it under one lock.
 pub struct Memory {
-    /// Where each entry and each body is stored.
     pub index: Index,
-    /// The bytes of recent entries, including all that are not durable yet.
     pub cache: Cache,
-    /// Imported bodies that are still queued, by log index.
+    /// By log index.
     pub imports: BTreeMap<u64, QueuedImport>,
-    /// All *segments*, the files of the log, by sequence number.
+    /// By sequence.
     pub segments: BTreeMap<u32, Arc<Segment>>,
-    /// The segments whose files another program has deleted, replaced or truncated before the writer finished
-    /// (*sealed*) them. The next start would not find their content.
+    /// The segments whose files another program has deleted, replaced or truncated before the writer sealed them. The
+    /// next start would not find their content.
     pub lost_before_seal: BTreeMap<u32, Loss>,
-    /// Sequence number of the active segment, to which the writer appends.
+    /// The sequence of the active segment.
     pub active: u32,
     /// The segment in which the current batch began. The index learns the positions of a batch only when the whole
     /// batch is durable. So this segment and later ones may hold records that the index does not know yet.
     pub batch_segment: u32,
-    /// Free bytes of the active segment.
     pub active_free_bytes: u64,
-    /// Names of the *spares*: preallocated files for future segments, which are the reserve for a full disk.
+    /// The file names of the spares.
     pub spares: Vec<String>,
-    /// The number of spares that the writer has taken from `spares`, and is turning into segments. They still count as
-    /// free space of the log.
+    /// The number of spares that the writer is turning into segments. They still count as free space of the log.
     pub claimed_spares: u64,
-    /// While a new spare is being allocated: the free bytes of the disk before the allocation began. [`crate::space`]
-    /// uses this value meanwhile. Otherwise the log's free space would seem to shrink, because the blocks of a
-    /// half-made spare count neither as free on the disk nor as a spare.
+    /// While a new spare is being allocated: the free bytes of the disk before the allocation began. The blocks of a
+    /// half-made spare count neither as free on the disk nor as a spare, so the log's free space would otherwise seem
+    /// to shrink.
     pub free_before_allocation: Option<u64>,
     /// The last vote, which may not be durable yet.
     pub vote: Option<Bytes>,
-    /// The *committed point*: the last entry that Raft has reported as committed. It may be ahead of the durable
-    /// entries. The writer records it with the next batch, or, if none follows, in a small record called a *mark*.
+    /// The committed point. It may be ahead of the durable entries.
     pub committed: Option<EntryId>,
     /// All entries below this index are durable.
     pub durable_next: u64,
     /// The error that has closed the log for writing.
     pub failed: Option<Arc<StorageError>>,
-    /// The callbacks that get that error.
     pub on_failure: Vec<OnFailure>,
     /// The writer waits for work without a time limit. So whoever changes `committed` must wake it for the next mark.
     pub is_writer_idle: bool,
     pub(super) queue: Vec<Job>,
-    /// The serial that was given out last. Serials are only tested for equality, so the initial value does not matter.
+    /// Serials are only tested for equality, so the initial value does not matter.
     last_serial: u64,
     /// The last clone of the log was dropped.
     pub(super) closing: bool,
@@ -120,9 +105,8 @@ impl Memory {
         self.queue.push(job);
     }
 
-    /// Queue the next entry of the log. It is readable at once. The caller has checked that an absent body is empty.
+    /// The caller has checked that an absent body is empty.
     pub fn append(&mut self, entry: Entry) {
-        // The position has only the lengths so far. The writer fills in the segment and the offset after its sync.
         let position = Position::unwritten(&entry);
         let Entry { id, command, body } = entry;
         let body = match body {
@@ -134,14 +118,14 @@ impl Memory {
         self.push(Job::Entry { id, serial, command, body });
     }
 
-    /// Queue an intact copy of a damaged entry. It is readable at once. A copy without its body is ignored.
+    /// Queue an intact copy of a damaged entry. A copy without its body is ignored.
     pub fn repair(&mut self, entry: Entry) {
         let Entry { id, command, body: Body::Bytes(body) } = entry else { return };
         let serial = self.cache_entry(id, &command, &body);
         self.push(Job::Repair { id, serial, command, body });
     }
 
-    /// Put a queued entry into the cache. Returns its serial.
+    /// Returns the entry's serial.
     fn cache_entry(&mut self, id: EntryId, command: &Bytes, body: &Bytes) -> u64 {
         let serial = self.new_serial();
         let cached = CachedEntry { serial, command: command.clone(), body: body.clone(), durable: false };
@@ -149,10 +133,8 @@ impl Memory {
         serial
     }
 
-    /// Queue a body without its entry. It is readable at once.
     pub fn import(&mut self, index: u64, body: Bytes) {
         let serial = self.new_serial();
-        // The default position has the segment 0, which means that the record is not written yet.
         let position = Position { body_bytes: body.len() as u32, ..Position::default() };
         self.index.set_body(index, BodyPosition { kind: RecordKind::Import, position });
         self.imports.insert(index, QueuedImport { serial, body: body.clone() });
@@ -168,12 +150,10 @@ impl Memory {
         LogState { last_purged: self.index.purged, last: self.index.last(), durable: self.durable() }
     }
 
-    /// The last durable entry, or the purge point if no later entry is durable.
     pub fn durable(&self) -> Option<EntryId> {
         self.durable_next.checked_sub(1).and_then(|index| self.index.id(index)).or(self.index.purged)
     }
 
-    /// The committed point, but at most the last durable entry.
     pub(crate) fn durable_committed(&self) -> Option<EntryId> {
         let committed = self.committed?;
         let durable = self.durable()?;
@@ -185,7 +165,7 @@ impl Memory {
         self.committed = committed;
     }
 
-    /// Remove the entries from `next` on, and queue the record of that.
+    /// Remove the entries from `next` on.
     pub fn truncate(&mut self, next: u64) {
         self.index.truncate(next);
         self.cache.remove_from(next);
@@ -202,8 +182,6 @@ impl Memory {
         Batch { jobs: std::mem::take(&mut self.queue), committed: self.committed }
     }
 
-    /// Whether the writer must write a mark although no job is queued. A mark records two facts: the committed point,
-    /// and how far the last sync went. `has_unproven_sync` means that no record has the second fact yet.
     pub(super) fn needs_mark(&self, has_unproven_sync: bool) -> bool {
         has_unproven_sync || self.is_committed_changed
     }

@@ -1,11 +1,8 @@
 //! The names and the bytes of the files of Raft snapshots.
 //!
-//! A snapshot holds the node's state after one log entry, which its header names. The log's *caller*, the Raft layer,
-//! encodes that state; here it is opaque. A snapshot can be large, so it is streamed as a sequence of *items*, each
-//! with a checksum. The first item, the *meta*, is the caller's description of the snapshot.
-//!
-//! A file consists of the header, the items and the *end*. The header has the same length and the same format version
-//! as that of a log segment. Offsets and lengths are in bytes, and numbers are little-endian:
+//! A snapshot can be large, so it is streamed as a sequence of opaque *items*, each with a checksum. The first item,
+//! the *meta*, is the caller's description of the snapshot. The header has the same length and the same format version
+//! as that of a segment. Offsets and lengths are in bytes, and numbers are little-endian:
 //!
 //! ```text
 //! part     offset  length  content
@@ -29,24 +26,18 @@ use bytes::Bytes;
 use crate::entry::EntryId;
 use crate::segment::format::{FORMAT, HEADER_BYTES, HeaderError, get_u32, get_u64, put_u32, put_u64};
 
-/// Largest item, in bytes.
 pub const ITEM_BYTES_MAX: usize = 8 << 20;
 const MAGIC: &[u8; 8] = b"keelsnap";
-/// The first four bytes of the end. They are in the place where a further item would have its length.
+/// Stands where a further item would have its length.
 pub(super) const END: u32 = u32::MAX;
-/// Bytes of the end, including [`END`].
 pub(super) const END_BYTES: u64 = 20;
-/// Bytes of the length and the checksum before an item.
 pub(super) const ITEM_HEADER_BYTES: usize = 8;
-/// The file is written and read in pieces of at least this size, except for its last piece.
 pub(super) const BUFFER_BYTES: usize = 1 << 20;
 
-/// The identity of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotId {
     /// The last entry that it covers.
     pub last: EntryId,
-    /// The caller's description of the snapshot.
     pub meta: Bytes,
 }
 
@@ -64,7 +55,7 @@ pub(super) fn snapshot_index(name: &str) -> Option<u64> {
     (snapshot_name(index) == name).then_some(index)
 }
 
-/// The name of a snapshot of this node's own state, until the file is complete and is renamed to [`snapshot_name`].
+/// The temporary name of a snapshot of this node's own state.
 pub fn own_name(last: EntryId) -> String {
     format!("{}.tmp", snapshot_name(last.index))
 }

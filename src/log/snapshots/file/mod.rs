@@ -1,8 +1,8 @@
 //! The files of Raft snapshots, and the search for the newest valid one.
 //!
-//! A snapshot is a file with the node's state at one log index. It has a header, then the *meta*, which describes the
-//! snapshot, and then the state as a stream of opaque *items*. A new snapshot is *staged* under a temporary name, and
-//! then *published*: it gets its final name, and afterwards the older snapshots are removed.
+//! A crash must not leave the node without a valid snapshot. So a snapshot is first *staged*: written and synced under
+//! a temporary name. Then it is *published*: it is renamed, the directory is synced, and only then are older snapshots
+//! removed.
 //!
 //! A crash just before that removal leaves an older snapshot, which is used if the newest one is damaged. But the
 //! damage may be near the end of the file, and a caller that has consumed items cannot switch to another snapshot. So
@@ -27,9 +27,7 @@ use crate::disk::Disk;
 use crate::entry::EntryId;
 use crate::error::StorageError;
 
-/// The result of the search for the newest valid snapshot.
 pub struct NewestSnapshot {
-    /// `None`: there is no valid snapshot.
     pub reader: Option<SnapshotReader>,
     /// If newer snapshots were skipped because they are damaged: the error of the newest one.
     pub skipped_damage: Option<StorageError>,
@@ -41,7 +39,6 @@ pub fn newest_snapshot(disk: &dyn Disk) -> Result<Option<EntryId>, StorageError>
     Ok(newest.reader.map(|reader| reader.last))
 }
 
-/// Open the newest valid snapshot.
 pub fn open_newest(disk: &dyn Disk) -> Result<NewestSnapshot, StorageError> {
     // The names are sorted, and their indexes have a fixed width. So the last name is the newest snapshot.
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
@@ -59,15 +56,13 @@ pub fn open_newest(disk: &dyn Disk) -> Result<NewestSnapshot, StorageError> {
     Ok(NewestSnapshot { reader: None, skipped_damage })
 }
 
-/// Open the newest snapshot file, damaged or not, for a caller that looks for damage with [`SnapshotReader::verify`].
-/// Only the header and the meta are checked here. All reads bypass the page cache, which could hide damage on the disk.
+/// Open the newest snapshot file, damaged or not, for [`SnapshotReader::verify`]. All reads bypass the page cache.
 pub fn open_unverified(disk: &dyn Disk) -> Result<Option<SnapshotReader>, StorageError> {
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
     let Some(name) = names.iter().rfind(|name| is_snapshot(name)) else { return Ok(None) };
     SnapshotReader::open_past_cache(disk, name).map(Some)
 }
 
-/// Read a snapshot once to verify it, and then open it again for the caller.
 fn open_verified(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageError> {
     SnapshotReader::open(disk, name)?.verify()?;
     SnapshotReader::open(disk, name)

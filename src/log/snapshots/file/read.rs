@@ -1,11 +1,7 @@
 //! How the file of a Raft snapshot is read: in one pass, one item at a time.
 //!
-//! The file has a header, the *meta* (the caller's description of the snapshot), the node's state as a stream of opaque
-//! *items*, and a final part called the *end*. The meta is stored like an item: a length, a checksum, and the content.
-//! The end has the marker [`END`] in place of a length. [`layout`](super::layout) gives the bytes.
-//!
-//! An item is returned only if it matches its checksum. But only the end shows that the file is complete: it holds the
-//! number of items, and a checksum of everything before it. So a caller may get intact items, and then an error.
+//! An item is returned only if it matches its checksum. But only the end shows that the file is complete. So a caller
+//! may get intact items, and then an error.
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -16,12 +12,10 @@ use crate::entry::EntryId;
 use crate::error::StorageError;
 use crate::segment::format::{HEADER_BYTES, get_u32, get_u64};
 
-/// Streams the items of a snapshot file, and verifies the checksum of each. After the last item, it also verifies the
-/// checksum of the whole file.
+/// Streams and verifies the items of a snapshot file.
 pub struct SnapshotReader {
     /// The last entry that the snapshot covers.
     pub last: EntryId,
-    /// The caller's description of the snapshot.
     pub meta: Bytes,
     input: SnapshotInput,
     /// The number of items that were read so far, without the meta.
@@ -37,12 +31,10 @@ impl std::fmt::Debug for SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// The identity of this snapshot.
     pub fn id(&self) -> SnapshotId {
         SnapshotId { last: self.last, meta: self.meta.clone() }
     }
 
-    /// Size of the file in bytes.
     pub fn bytes(&self) -> u64 {
         self.input.length
     }
@@ -51,12 +43,10 @@ impl SnapshotReader {
         SnapshotReader::open_by(disk, name, DiskFile::read_at)
     }
 
-    /// Like [`open`](Self::open), but all reads bypass the page cache.
     pub(super) fn open_past_cache(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageError> {
         SnapshotReader::open_by(disk, name, DiskFile::read_past_cache)
     }
 
-    /// Open a snapshot file, and read its header and its meta.
     fn open_by(disk: &dyn Disk, name: &str, read: ReadFn) -> Result<SnapshotReader, StorageError> {
         let path = disk.path_of(name);
         let file = disk.open(name).map_err(|e| disk.io_error("open", name, e))?;
@@ -79,7 +69,6 @@ impl SnapshotReader {
         Ok(bytes)
     }
 
-    /// The next item. After the last item, verifies the end and returns `None`.
     fn read_next(&mut self) -> Result<Option<Bytes>, StorageError> {
         if let Some(item) = self.input.take_item()? {
             self.items += 1;
@@ -89,7 +78,6 @@ impl SnapshotReader {
         // The checksum of the file does not cover the end, so note it before the end is taken.
         let file_crc = self.input.crc;
         let end = self.input.take(END_BYTES as usize)?;
-        // The end has its own checksum at offset 4, the number of items at 8, and the checksum of the file at 16.
         let is_end_intact = get_u32(&end, 4) == crc32c::crc32c(&end[8..]);
         let matches_contents = get_u64(&end, 8) == self.items && get_u32(&end, 16) == file_crc;
         if is_end_intact && matches_contents && self.input.remaining() == 0 {
@@ -116,7 +104,6 @@ impl Iterator for SnapshotReader {
 /// How a file is read: with or without the page cache.
 type ReadFn = fn(&(dyn DiskFile + 'static), u64, &mut [u8]) -> std::io::Result<()>;
 
-/// A snapshot file that is read once, from start to end, with a buffer.
 struct SnapshotInput {
     file: Arc<dyn DiskFile>,
     read: ReadFn,
@@ -131,7 +118,6 @@ struct SnapshotInput {
 }
 
 impl SnapshotInput {
-    /// The number of bytes that were not taken yet.
     fn remaining(&self) -> u64 {
         self.length - self.offset + self.buffer.len() as u64
     }
@@ -158,7 +144,6 @@ impl SnapshotInput {
         if crc32c::crc32c(&item) == crc { Ok(Some(item)) } else { Err(self.damaged("checksum mismatch in an item")) }
     }
 
-    /// Consume the next bytes of the file.
     fn take(&mut self, bytes: usize) -> Result<Bytes, StorageError> {
         self.fill(bytes)?;
         let taken = self.buffer.split_to(bytes);

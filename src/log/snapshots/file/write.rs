@@ -1,12 +1,4 @@
-//! How the file of a Raft snapshot is written.
-//!
-//! A snapshot holds the node's state after the log entry `last`. Its file has a header, the *meta* (the caller's
-//! description of the snapshot), the state as a stream of opaque *items*, and the *end*, by which a reader knows that
-//! the file is complete. [`layout`](super::layout) gives the bytes.
-//!
-//! A crash must not leave the node without a valid snapshot. So a snapshot is first *staged*: written and synced under
-//! a temporary name. Then it is *published*: it is renamed, the directory is synced, and only then are older snapshots
-//! removed.
+//! How the file of a Raft snapshot is staged and published. [`layout`](super::layout) gives the bytes.
 
 use bytes::Bytes;
 use std::io::IoSlice;
@@ -21,19 +13,16 @@ use crate::error::StorageError;
 use crate::segment::format::{put_u32, put_u64};
 use crate::space::{rename, retry_when_full};
 
-/// A complete and durable snapshot under a temporary name. If it is dropped before it is published, its file is
-/// removed.
+/// If it is dropped before it is published, its file is removed.
 pub struct StagedSnapshot {
     disk: Arc<dyn Disk>,
     temporary: String,
     id: SnapshotId,
-    /// The size of the file.
     bytes: u64,
     is_published: bool,
 }
 
-/// Write a durable snapshot under a temporary name. If the disk is full, `make_room` is called, and returns whether it
-/// has freed space for another attempt.
+/// If the disk is full, `make_room` is called, and returns whether it has freed space for another attempt.
 pub fn stage(
     disk: &Arc<dyn Disk>,
     temporary: String,
@@ -60,12 +49,10 @@ pub fn stage(
 }
 
 impl StagedSnapshot {
-    /// The last entry that it covers.
     pub fn last(&self) -> EntryId {
         self.id.last
     }
 
-    /// The identity of this snapshot.
     pub fn id(&self) -> &SnapshotId {
         &self.id
     }
@@ -75,7 +62,7 @@ impl StagedSnapshot {
         let disk = self.disk.clone();
         let index = self.id.last.index;
         let name = snapshot_name(index);
-        // The new name may need a block. Unlike `disk.rename`, this `rename` frees a small reserve if the disk is full.
+        // Unlike `disk.rename`, this `rename` uses the slack if the disk is full.
         rename(&*disk, &self.temporary, &name).map_err(|e| disk.io_error("rename", &self.temporary, e))?;
         disk.sync_dir().map_err(|e| disk.io_error("sync the directory of", &name, e))?;
 
@@ -97,7 +84,7 @@ impl Drop for StagedSnapshot {
     }
 }
 
-/// Write the header, the meta, the items and the end. `io` wraps the error of a write.
+/// `io` wraps the error of a write.
 fn write_contents(
     output: &mut SnapshotOutput<'_>,
     last: EntryId,
@@ -114,8 +101,6 @@ fn write_contents(
         count += 1;
     }
 
-    // The end holds its marker, the number of items and the checksum of the file so far. Its own checksum, at offset 4,
-    // covers the latter two fields, and so is filled in last.
     let mut end = [0; END_BYTES as usize];
     put_u32(&mut end, 0, END);
     put_u64(&mut end, 8, count);
@@ -126,10 +111,8 @@ fn write_contents(
     output.flush().map_err(io)
 }
 
-/// A snapshot file that is being written, with a buffer.
 struct SnapshotOutput<'a> {
     file: &'a dyn DiskFile,
-    /// Frees space if the disk is full, and returns whether it has freed any.
     make_room: &'a dyn Fn() -> bool,
     /// Where the buffer belongs in the file.
     offset: u64,
