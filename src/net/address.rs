@@ -1,8 +1,7 @@
 //! Node addresses: an IP address or a host name, and a port.
 //!
 //! A machine may get another IP address, so a name is looked up repeatedly. But a lookup can block for seconds, and a
-//! heartbeat cannot wait that long. So the [`Resolver`] answers from a cache. For example, it returns the last known
-//! address of `keel1` at once, and starts a new lookup in the background if the last one is 10 s old.
+//! heartbeat cannot wait that long. So the [`Resolver`] answers from a cache.
 
 use super::dial;
 use parking_lot::Mutex;
@@ -14,7 +13,6 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Used if an address names no port.
 pub const DEFAULT_PORT: u16 = 7700;
 /// The limit of DNS.
 const NAME_BYTES_MAX: usize = 253;
@@ -27,17 +25,14 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum NodeAddress {
-    /// An IP address and a port, which need no lookup.
     At(SocketAddr),
-    /// A host name and a port.
     Named { host: String, port: u16 },
 }
 
-/// How the text of a [`LookupError`] begins. When a member cannot reach a new node, it reports the error only as text,
-/// and the new node's machine looks for these words. The two may run different releases, so the words must not change.
+/// How the text of a [`LookupError`] begins. A member that cannot reach a new node reports the error only as text, and
+/// may run another release. So the words must not change.
 pub(super) const LOOKUP_FAILED: &str = "cannot look up";
 
-/// Why a host name could not be resolved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{LOOKUP_FAILED} {host:?}: {why}; check the name, DNS and /etc/hosts")]
 pub struct LookupError {
@@ -57,7 +52,6 @@ impl FromStr for NodeAddress {
             return Ok(NodeAddress::At((ip, DEFAULT_PORT).into()));
         }
 
-        // The text is no IP address, so it must be a name, perhaps followed by ':' and a port.
         let bad = |why: &str| Err(format!("{text:?} is not HOST:PORT: {why}"));
         let (host, port) = match text.rsplit_once(':') {
             None => (text, DEFAULT_PORT),
@@ -114,9 +108,8 @@ impl NodeAddress {
 
     /// The local address at which the node with this address listens.
     ///
-    /// A node with a name (other than `localhost`) listens at 0.0.0.0, which stands for all IPv4 addresses of its
-    /// machine. There are two reasons: the machine may resolve its own name to another address than the other machines
-    /// do (127.0.1.1 on Debian), and the machine's address may change.
+    /// A node with a name (other than `localhost`) listens at 0.0.0.0. Its machine may resolve its own name to another
+    /// address than the other machines do (127.0.1.1 on Debian), and the machine's address may change.
     pub fn to_listen(&self) -> SocketAddr {
         match self {
             NodeAddress::At(address) => *address,
@@ -125,15 +118,13 @@ impl NodeAddress {
         }
     }
 
-    /// Whether a node that [listens](Self::to_listen) at 0.0.0.0 must listen on all IPv6 addresses too. `has_keys`: the
-    /// node has a certificate.
+    /// Whether a node that [listens](Self::to_listen) at 0.0.0.0 must listen on all IPv6 addresses too.
     ///
-    /// Other machines may resolve the node's name only to an IPv6 address, so a node with a name normally listens there
-    /// too. But IPv6 addresses are often public, and a node without a certificate accepts any caller. So such a node
-    /// listens on them only if its name has no IPv4 address.
+    /// Other machines may resolve the node's name only to an IPv6 address. But IPv6 addresses are often public, and a
+    /// node without a certificate accepts any caller. So such a node listens on them only if its name has no IPv4
+    /// address.
     pub async fn needs_ipv6(&self, has_keys: bool) -> bool {
         match self {
-            // A node with an IP address listens at exactly that address, of whichever kind, and needs no further ones.
             NodeAddress::At(_) => false,
             NodeAddress::Named { .. } => {
                 let has_only_ipv6 = |main| dial::all_addresses(main).iter().all(SocketAddr::is_ipv6);
@@ -142,7 +133,6 @@ impl NodeAddress {
         }
     }
 
-    /// The name or the IP address, without the port.
     pub fn host(&self) -> String {
         match self {
             NodeAddress::At(address) => address.ip().to_string(),
@@ -155,13 +145,13 @@ impl NodeAddress {
         if self.port() == DEFAULT_PORT { self.host() } else { self.to_string() }
     }
 
-    /// Whether a user who types `name` means this node: `name` is the host, with or without the port.
+    /// Whether a user who types `name` means this node.
     pub fn is_called(&self, name: &str) -> bool {
         name.eq_ignore_ascii_case(&self.host()) || name.eq_ignore_ascii_case(&self.to_string())
     }
 
-    /// Resolve the current IP address. This blocks, for some seconds if DNS does not respond. If the name has several
-    /// addresses, a link to the returned one tries them all.
+    /// Blocks for some seconds if DNS does not respond. If the name has several addresses, a link to the returned one
+    /// tries them all.
     pub fn resolve_blocking(&self) -> Result<SocketAddr, LookupError> {
         dial::record(&self.to_string(), &self.found_addresses()?)
             .ok_or_else(|| self.not_found("no address found".into()))
@@ -181,7 +171,6 @@ impl NodeAddress {
         LookupError { host: self.host(), why }
     }
 
-    /// Like [`resolve_blocking`](Self::resolve_blocking), but on another thread.
     pub async fn looked_up(&self) -> Result<SocketAddr, LookupError> {
         let owned = self.clone();
         match self {
@@ -194,7 +183,7 @@ impl NodeAddress {
     }
 }
 
-/// The message of the system's resolver, without the prefix that the standard library adds, which ends with ": ".
+/// The message of the system's resolver, without the prefix that the standard library adds.
 fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.rsplit(": ").next().unwrap_or(&text).to_owned()
@@ -206,21 +195,17 @@ pub struct Resolver {
     names: Arc<Mutex<BTreeMap<NodeAddress, CachedLookup>>>,
 }
 
-/// What the lookups of one name have found.
 #[derive(Default)]
 struct CachedLookup {
     /// The result of the last successful lookup.
     address: Option<SocketAddr>,
-    /// When the last lookup ended; `None`: there was none yet.
+    /// When the last lookup ended.
     looked_up_at: Option<Instant>,
-    /// The last lookup failed.
     failed: bool,
-    /// A lookup is running in the background.
     in_progress: bool,
 }
 
 impl CachedLookup {
-    /// Whether it is time to start the next lookup.
     fn is_due(&self) -> bool {
         let age_max = if self.failed { RETRY_AFTER } else { REFRESH_AFTER };
         !self.in_progress && self.looked_up_at.is_none_or(|at| at.elapsed() >= age_max)
@@ -228,8 +213,8 @@ impl CachedLookup {
 }
 
 impl Resolver {
-    /// The last known IP address of a node; `None` if no lookup has succeeded yet. Starts a lookup in the background if
-    /// one is due. Must be called within a tokio runtime.
+    /// The last known IP address of a node. Starts a lookup in the background if one is due, so it must be called
+    /// within a tokio runtime.
     pub fn address(&self, of: &NodeAddress) -> Option<SocketAddr> {
         if let NodeAddress::At(address) = of {
             return Some(*address);
@@ -243,7 +228,7 @@ impl Resolver {
         cached.address
     }
 
-    /// Like [`address`](Self::address), but waits for a lookup if no address is known yet. `None`: that lookup failed.
+    /// Like [`address`](Self::address), but waits for a lookup if no address is known yet.
     pub async fn looked_up(&self, of: &NodeAddress) -> Option<SocketAddr> {
         let is_known = || self.names.lock().get(of).is_some_and(|cached| cached.address.is_some());
         if matches!(of, NodeAddress::Named { .. }) && !is_known() {
@@ -252,14 +237,13 @@ impl Resolver {
         self.address(of)
     }
 
-    /// Look a name up, and store the result. After a failure, the previous address stays in use.
+    /// After a failure, the previous address stays in use.
     async fn refresh(self, of: NodeAddress) {
         let result = of.looked_up().await;
 
         let mut names = self.names.lock();
         let cached = names.entry(of.clone()).or_default();
-        // Only changes are logged: a new address, or the first failure in a row. An address that the very first lookup
-        // finds is no change.
+        // Only changes are logged: a new address, or the first failure in a row.
         let is_first_lookup = cached.looked_up_at.is_none();
         match &result {
             Ok(address) if !is_first_lookup && cached.address != Some(*address) => {
@@ -275,7 +259,7 @@ impl Resolver {
     }
 }
 
-/// The addresses of several nodes, written as `HOST[:PORT][,…]`. Hosts may be names.
+/// The addresses of several nodes, written as `HOST[:PORT][,…]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeList(pub Vec<NodeAddress>);
 
@@ -300,8 +284,8 @@ impl fmt::Display for NodeList {
 }
 
 impl NodeList {
-    /// The current addresses. Users name several nodes in case one is down, so names that cannot be resolved are left
-    /// out. Fails only if that leaves no address.
+    /// Users name several nodes in case one is down, so names that cannot be resolved are left out. Fails only if that
+    /// leaves no address.
     pub fn resolve_blocking(&self) -> Result<Vec<SocketAddr>, LookupError> {
         let mut found = Vec::new();
         let mut last_error = None;

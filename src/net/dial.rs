@@ -2,15 +2,11 @@
 //!
 //! The rest of keelfs knows a node by one IP address, its *main address*, and uses that as the key of links and lists.
 //! So a lookup records here which addresses the main one stands for, and [`connect`] tries them all, as in RFC 8305
-//! ("Happy Eyeballs"). For example, `keel3` has an IPv4 address that drops all packets, and an IPv6 address:
+//! ("Happy Eyeballs").
 //!
-//! 1. The lookup returns the IPv4 address, and a link dials that.
-//! 2. After 250 ms without a response, the IPv6 address is dialed too, and connects.
-//! 3. The next connection begins with the IPv6 address.
-//!
-//! All connections to one main address must reach the same node. Otherwise a client would cache one node's answers under
-//! another node's lease. The name of a member means one node, but a name that a user gives may lead to several, as with
-//! round robin in DNS. So such a name [never switches](record_given) between its addresses.
+//! All connections to one main address must reach the same node. Otherwise a client would cache one node's answers
+//! under another node's lease. The name of a member means one node, but a name that a user gives may lead to several,
+//! as with round robin in DNS. So such a name [never switches](record_given) between its addresses.
 //!
 //! The records belong to the process, as the names do. Another process needs [all addresses](all_addresses).
 
@@ -46,7 +42,6 @@ struct Host {
 }
 
 impl Host {
-    /// The addresses in the order in which they are dialed.
     fn in_order(&self) -> Vec<SocketAddr> {
         let mut addresses = self.addresses.clone();
         addresses.sort_by_key(|address| Some(*address) != self.working);
@@ -63,7 +58,7 @@ impl Host {
     }
 }
 
-/// Record what a lookup of a member's name has found, and return its main address. `None`: it has found nothing.
+/// Record what a lookup of a member's name has found, and return its main address.
 pub(super) fn record(name: &str, found: &[SocketAddr]) -> Option<SocketAddr> {
     let main = record_addresses(name, found);
     if let Some(host) = NAMES.lock().get_mut(name) {
@@ -121,13 +116,11 @@ fn host_at(main: SocketAddr) -> Option<Host> {
     NAMES.lock().values().find(|host| host.main == main).cloned()
 }
 
-/// The addresses that a link to this address tries, in their order. They are several if a lookup in this process has
-/// returned the address for a name that has more.
+/// The addresses that a link to this main address tries, in their order.
 pub fn all_addresses(main: SocketAddr) -> Vec<SocketAddr> {
     host_at(main).map_or(vec![main], |host| host.in_order())
 }
 
-/// Connect to any address that this main address stands for.
 pub(super) async fn connect(main: SocketAddr) -> Result<TcpStream> {
     let Some(host) = host_at(main) else { return TcpStream::connect(main).await };
     if let Some(pinned) = host.pinned() {
@@ -177,7 +170,7 @@ async fn connect_to_first(
     Err(failure.unwrap_or_else(|| ErrorKind::AddrNotAvailable.into()))
 }
 
-/// Records that `address` works, unless another address is pinned. Returns the address to use.
+/// Returns the address to use, which is another one if that is pinned.
 fn record_working(main: SocketAddr, address: SocketAddr) -> SocketAddr {
     let mut names = NAMES.lock();
     let chosen = names.values().find(|host| host.main == main).and_then(Host::pinned).unwrap_or(address);

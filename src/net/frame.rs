@@ -1,6 +1,6 @@
 //! Frames: the layout of a message on the wire.
 //!
-//! A frame is a *prelude* of 32 bytes, followed by the header and the body of the message. The prelude and the header
+//! A *frame* is a *prelude* of 32 bytes, followed by the header and the body of the message. The prelude and the header
 //! are together the *head*. All numbers are little-endian.
 //!
 //! ```text
@@ -17,10 +17,9 @@
 //!     32         header, then body
 //! ```
 //!
-//! The other end may be faulty or hostile, so a frame is read in two steps. [`read_prelude`] checks the lengths: a
-//! prelude that announces a body of 4 GiB is refused before any memory is allocated. [`Prelude::read_rest`] reads the
-//! header and the body, and verifies the checksums. Between the steps, a server can wait until it has space for the
-//! frame. A frame that has begun must keep moving, so that a silent sender cannot hold memory.
+//! The other end may be faulty or hostile, so a frame is read in two steps. [`read_prelude`] checks the lengths before
+//! any memory is allocated. Before [`Prelude::read_rest`], a server can wait until it has space for the frame. A frame
+//! that has begun must keep moving, so that a silent sender cannot hold memory.
 
 use super::message::Message;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -37,7 +36,6 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 pub const PROTOCOL: u8 = 3;
 
 pub(super) const MAGIC: [u8; 2] = *b"kf";
-/// The first bytes of a TLS handshake.
 const MAGIC_OF_TLS: [u8; 2] = [0x16, 0x03];
 /// A node may have a second port, for the text protocol cs733. That port responds to a frame with `ERR_…`.
 const MAGIC_OF_CS733: [u8; 2] = *b"ER";
@@ -50,14 +48,11 @@ const STEP_BYTES: usize = 256 << 10;
 /// This is long because the network may stall.
 const STEP_TIME: Duration = UNACKNOWLEDGED_MAX;
 
-/// The most frames that the writer of a connection takes from its queue at once.
 const BATCH_FRAMES_MAX: usize = 256;
 /// Bodies up to this size are copied behind their head into one buffer, so that small frames need one system call.
 const COPIED_BYTES_MAX: usize = 16 << 10;
-/// When that buffer has this many bytes, it is written without waiting for the end of the batch.
 const BUFFER_FULL_BYTES: usize = 256 << 10;
 
-// The error texts for an end that speaks another protocol.
 const SPEAKS_TLS: &str = "the other end speaks TLS, but this one has no certificate: give it one (--tls DIR)";
 const SPEAKS_CS733: &str = "this is a port of the cs733 protocol: use the address of the node itself";
 
@@ -70,7 +65,6 @@ pub(super) enum Direction {
 #[derive(Debug)]
 pub(super) struct Frame {
     pub direction: Direction,
-    /// The number of the call, by which a response is matched with its request.
     pub call: u64,
     pub message: Message,
 }
@@ -81,7 +75,7 @@ pub(super) struct Outgoing {
     pub permits: Vec<OwnedSemaphorePermit>,
 }
 
-/// The fixed part of a frame. All of it has been checked except the checksums.
+/// All of it has been checked except the checksums.
 pub(super) struct Prelude {
     direction: Direction,
     kind: u8,
@@ -90,19 +84,17 @@ pub(super) struct Prelude {
     body_bytes: usize,
     body_crc: u32,
     head_crc: u32,
-    /// The raw bytes that `head_crc` covers together with the header.
     checked: [u8; CHECKED_BYTES],
 }
 
 impl Frame {
-    /// The prelude and the header in one buffer. For a message without a body, that is the whole frame.
+    /// For a message without a body, this is the whole frame.
     pub(super) fn head(&self) -> BytesMut {
         let mut head = BytesMut::new();
         self.append_head(&mut head);
         head
     }
 
-    /// Append the prelude and the header to `buffer`, which may already hold other frames.
     fn append_head(&self, buffer: &mut BytesMut) {
         let Message { kind, header, body } = &self.message;
         let start = buffer.len();
@@ -119,13 +111,11 @@ impl Frame {
     }
 }
 
-/// The checksum of the first [`CHECKED_BYTES`] of a prelude, and of the header.
 fn head_checksum(checked: &[u8], header: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(checked), header)
 }
 
-/// Wait without a time limit for the next frame to begin, and read its prelude. `None`: the other end closed the
-/// connection between frames.
+/// Waits without a time limit for the next frame to begin. `None`: the other end closed the connection between frames.
 pub(super) async fn read_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<Option<Prelude>> {
     let mut bytes = [0; PRELUDE_BYTES];
     let mut received = from.read(&mut bytes).await?;
@@ -136,7 +126,7 @@ pub(super) async fn read_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<
     let rest = async {
         while received < PRELUDE_BYTES {
             // An end that speaks another protocol may send fewer bytes than a prelude has, and then wait for a
-            // response. So check the magic now, not only when the prelude is complete.
+            // response.
             check_magic(&bytes[..received])?;
             match from.read(&mut bytes[received..]).await? {
                 0 => return Err(closed_within_frame()),
@@ -152,7 +142,7 @@ pub(super) async fn read_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<
 /// Check the first bytes of a frame, as far as they have arrived.
 fn check_magic(bytes: &[u8]) -> Result<()> {
     let begins_with = |magic: [u8; 2]| bytes.iter().zip(magic).all(|(byte, expected)| *byte == expected);
-    // A single byte does not tell which other protocol this is, so the error waits for the second byte.
+    // A single byte does not tell which other protocol this is.
     if begins_with(MAGIC) || bytes.len() == 1 {
         Ok(())
     } else if begins_with(MAGIC_OF_TLS) {
@@ -196,24 +186,23 @@ impl Prelude {
         self.header_bytes + self.body_bytes
     }
 
-    /// Apply stricter limits than `parse` has: an error if the frame's header or body exceeds them.
+    /// Apply stricter limits than `parse` has.
     pub(super) fn within(self, header_bytes_max: usize, body_bytes_max: usize) -> Result<Prelude> {
         bounded("header", self.header_bytes, header_bytes_max)?;
         bounded("body", self.body_bytes, body_bytes_max)?;
         Ok(self)
     }
 
-    /// The number of the call that the frame belongs to. No checksum has confirmed it yet.
+    /// No checksum has confirmed this number yet.
     pub(super) fn call(&self) -> u64 {
         self.call
     }
 
-    /// Read and verify the header and the body that this prelude announces.
     pub(super) async fn read_rest(self, from: &mut (impl AsyncRead + Unpin)) -> Result<Frame> {
         self.read_rest_reporting(from, || {}).await
     }
 
-    /// As [`Prelude::read_rest`], and call `on_bytes` whenever some bytes have arrived.
+    /// Calls `on_bytes` whenever some bytes have arrived.
     pub(super) async fn read_rest_reporting(
         self,
         from: &mut (impl AsyncRead + Unpin),
@@ -232,20 +221,18 @@ impl Prelude {
     }
 }
 
-/// Read a complete frame; an error if the other end closes the connection instead.
 pub(super) async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> Result<Frame> {
     expect_prelude(from).await?.read_rest(from).await
 }
 
-/// Read a frame of the handshake. The other end has not identified itself yet, so it may send only a header of at most
-/// this many bytes, and no body.
+/// Read a frame of the handshake. The other end has not identified itself yet, so it may send only a small header, and
+/// no body.
 pub(super) async fn read_first_frame(from: &mut (impl AsyncRead + Unpin), header_bytes_max: usize) -> Result<Frame> {
     let body_bytes_max = 0;
     let prelude = expect_prelude(from).await?.within(header_bytes_max, body_bytes_max)?;
     prelude.read_rest(from).await
 }
 
-/// As [`read_prelude`]; an error if the other end closes the connection instead.
 pub(super) async fn expect_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<Prelude> {
     read_prelude(from).await?.ok_or_else(|| Error::new(ErrorKind::UnexpectedEof, "the other end closed the connection"))
 }
@@ -275,13 +262,11 @@ async fn read_bytes(from: &mut (impl AsyncRead + Unpin), length: usize, on_bytes
 pub(super) enum WriteDeadline {
     /// For requests. A healthy server may stop reading until it has space for them, so a slow write is no fault.
     None,
-    /// For responses. An unwritten response occupies the server's memory, which all callers share. Without a deadline,
-    /// a caller that stops reading could hold that memory forever.
+    /// For responses. Without a deadline, a caller that stops reading could hold the server's memory forever.
     MinimumRate,
 }
 
 impl WriteDeadline {
-    /// Await one step of a write, with this kind of deadline.
     async fn apply(self, step: impl Future<Output = Result<()>>) -> Result<()> {
         match self {
             WriteDeadline::None => step.await,
@@ -315,9 +300,7 @@ pub(super) async fn write_frames(
     deadline: WriteDeadline,
 ) -> Result<()> {
     let mut batch = Vec::new();
-    // The heads and the small bodies that are not written yet.
     let mut copied = BytesMut::new();
-    // The permits of the batch, which are returned when the batch is written.
     let mut batch_permits = Vec::new();
     loop {
         let received = frames.recv_many(&mut batch, BATCH_FRAMES_MAX).await;
@@ -333,7 +316,7 @@ pub(super) async fn write_frames(
             if frame.message.body.len() <= COPIED_BYTES_MAX {
                 copied.extend_from_slice(&frame.message.body);
             } else {
-                // Write the copied bytes and the large body together. This empties `copied`.
+                // This empties `copied`.
                 let mut pieces = (&mut copied).chain(frame.message.body);
                 deadline.write_all(write, &mut pieces).await?;
             }
@@ -342,7 +325,6 @@ pub(super) async fn write_frames(
             }
         }
 
-        // Write the rest of the batch.
         deadline.write_all(write, &mut copied).await?;
         deadline.apply(write.flush()).await?;
         batch_permits.clear();
@@ -356,7 +338,6 @@ pub(super) async fn write_frames(
     }
 }
 
-/// Await one step of a transfer. An error if it takes longer than [`STEP_TIME`].
 async fn within_step_time<T>(transfer: impl Future<Output = Result<T>>) -> Result<T> {
     // Most transfers end at once, and need no timer.
     let mut transfer = pin!(transfer);
@@ -368,7 +349,6 @@ async fn within_step_time<T>(transfer: impl Future<Output = Result<T>>) -> Resul
         .map_err(|_| Error::new(ErrorKind::TimedOut, "a frame took too long"))?
 }
 
-/// The length, or an error if it exceeds the limit.
 fn bounded(what: &str, length: usize, limit: usize) -> Result<usize> {
     if length > limit {
         Err(invalid(format!("{what} of {length} bytes exceeds the limit of {limit}")))

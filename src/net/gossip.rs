@@ -1,13 +1,7 @@
-//! How the [ledger](super::keys::Ledger) of certificates spreads among the machines of a cluster.
+//! How the [ledger](super::keys::Ledger) spreads among the machines of a cluster.
 //!
-//! The ledger is a set of entries, such as revocations, and is not part of the Raft log. Each machine has its own copy,
-//! and two requests bring the copies together:
-//!
-//! * [`tell`] gives one entry to a node. For example, `keelfs invite --revoke` gives the new revocation to each node
-//!   that it reaches.
-//! * [`learn`] fetches the entries of a node. So a node that was down gets that revocation later, and so do clients.
-//!   The request carries a *digest*, a hash of the caller's ledger. The node sends its entries only if its own digest
-//!   differs.
+//! [`tell`] gives one entry to a node. [`learn`] fetches the entries of a node, so a node that was down gets a
+//! revocation later, and so do clients. The node sends its entries only if its digest differs from the caller's.
 
 use super::identity::Caller;
 use super::keys::{Entry, Keys, LedgerPart, Serial};
@@ -18,17 +12,15 @@ use keelfs_base::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 use std::time::Instant;
 
-/// A request to a node. It is sent as the body of a message, because it can be too large for the message's header.
+/// Sent as the body of a message, because it can be too large for the header.
 #[derive(Serialize, Deserialize)]
 enum Request {
-    /// Ask for a part of the node's ledger: the revocations, or all entries. `digest` is that of the same part of the
-    /// caller's ledger.
+    /// `digest` is that of the same part of the caller's ledger.
     Get {
         #[serde(rename = "scope")]
         part: LedgerPart,
         digest: u64,
     },
-    /// Add an entry to the node's ledger.
     Add(Entry),
 }
 
@@ -36,12 +28,10 @@ enum Request {
 struct Response {
     /// The serial number of the node's certificate.
     serial: Serial,
-    /// For `Get`, the node's entries, or none if the digests are equal. For `Add`, none. `Err`: why the request has
-    /// failed.
+    /// For `Get`, the node's entries, or none if the digests are equal. For `Add`, none.
     entries: Result<Vec<Entry>, String>,
 }
 
-/// Why a request about the ledger has failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum GossipError {
     #[error("{0}")]
@@ -56,8 +46,7 @@ impl From<CodecError> for GossipError {
     }
 }
 
-/// Fetch a part of a node's ledger, and add its entries to the ledger in `keys`, only in memory: [`Keys::save_ledger`]
-/// writes them to disk.
+/// Add a part of a node's ledger to the ledger in `keys`, only in memory.
 ///
 /// Returns the serial number of the node's certificate. With it, `keelfs invite --revoke` finds out which nodes a
 /// revocation would lock out.
@@ -68,7 +57,7 @@ pub async fn learn(link: &Link, keys: &Keys, part: LedgerPart, deadline: Instant
     Ok(response.serial)
 }
 
-/// Give an entry to a node. Returns when the entry has taken effect there, and is on the node's disk.
+/// Returns when the entry has taken effect at the node, and is on its disk.
 pub async fn tell(link: &Link, entry: Entry, deadline: Instant) -> Result<(), GossipError> {
     let response = call(link, &Request::Add(entry), deadline).await?;
     response.entries.map(drop).map_err(GossipError::Failed)
@@ -86,7 +75,7 @@ fn message(body: &impl Serialize) -> Result<Message, CodecError> {
     Ok(Message { kind: KIND_LEDGER, header: Bytes::new(), body: codec::encode("ledger", body)?.into() })
 }
 
-/// The node's end: execute a request, and return the response.
+/// The node's end.
 pub(super) async fn respond(keys: Keys, caller: Caller, request: Message) -> Message {
     let request = match codec::decode("ledger", &request.body) {
         Ok(request) => request,
@@ -97,7 +86,6 @@ pub(super) async fn respond(keys: Keys, caller: Caller, request: Message) -> Mes
     message(&Response { serial, entries }).unwrap_or_else(|why| Message::refused(why.to_string()))
 }
 
-/// Returns the entries for the response, or why the request is not allowed or has failed.
 async fn execute(keys: &Keys, caller: &Caller, request: Request) -> Result<Vec<Entry>, String> {
     let is_scoped = caller.limit.is_some();
     match request {
@@ -109,7 +97,6 @@ async fn execute(keys: &Keys, caller: &Caller, request: Request) -> Result<Vec<E
         // sees itself, and copies those that it fetches from other nodes with `learn`.
         Request::Add(Entry::Use { .. }) => Err("only a node records the use of a certificate".into()),
         Request::Add(entry) => {
-            // Add the entry in memory, and then make it durable.
             keys.learn(entry).map_err(|why| why.to_string())?;
             keys.save_ledger().await.map_err(|why| why.to_string())?;
             Ok(Vec::new())

@@ -1,11 +1,7 @@
 //! The handshake: before the first message, both ends identify themselves and check each other.
 //!
-//! An address does not prove who listens there: the port may belong to another cluster by now. Nor is a node id enough:
-//! a node that has lost its disk has forgotten its votes, and must not vote again. So a node also describes its
-//! [`Start`]: which data directory it runs on, and how often that directory was started. The other node passes the
-//! start to its [`AdmissionCheck`], which decides whether the node may take part in the cluster.
-//!
-//! The caller sends a [`Hello`], such as "node 1 of this cluster, for node 2". The server responds with one of these:
+//! An address does not prove who listens there: the port may belong to another cluster by now. So the caller sends a
+//! [`Hello`], and the server responds with one of these:
 //!
 //! * A [`Welcome`] with its own identity, which the caller checks in turn.
 //! * A *refusal* with a reason, such as a wrong cluster id. The caller may try again.
@@ -13,9 +9,8 @@
 //!
 //! If the caller is a node, it may in turn reject the server after the welcome.
 //!
-//! Each frame has the sender's [`Release`] in place of a call number, and nodes refuse a node that is too old.
-//!
-//! With certificates, the TLS handshake comes first, and the messages above are encrypted.
+//! Each frame has the sender's [`Release`] in place of a call number, and nodes refuse a node that is too old. With
+//! certificates, the TLS handshake comes first.
 
 use super::frame::{self, Direction, Frame};
 use super::identity::{AdmissionCheck, Identity, NodeId, Rejection, Start};
@@ -32,24 +27,21 @@ use std::io::{Error, ErrorKind, Result};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use uuid::Uuid;
 
-/// Largest header of a handshake frame: a hello, a welcome, or a refusal with its reason.
 const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 
-/// Sent by the caller.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Hello {
     /// Nil for a client that accepts any cluster.
     pub cluster: Uuid,
     /// `None`: the caller is a client.
     pub node: Option<NodeId>,
-    /// The caller's start, for the server's admission check. All zeros for a client.
+    /// All zeros for a client.
     pub start: Start,
     pub purpose: Purpose,
     /// The node that the caller wants to reach; `None`: any.
     pub expected: Option<NodeId>,
 }
 
-/// Sent by the server if it accepts the caller.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Welcome {
     pub cluster: Uuid,
@@ -57,15 +49,12 @@ pub(super) struct Welcome {
     pub start: Start,
 }
 
-/// Why a server does not accept a caller.
 enum Denial {
-    /// The caller may try again.
     Refused(String),
-    /// The caller may never take part.
     Rejected(Rejection),
 }
 
-/// The caller's end of the handshake. A node passes `admission` to check the other node; a client passes `None`.
+/// The caller's end of the handshake. A client passes no `admission`.
 pub(super) async fn connect(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     hello: &Hello,
@@ -93,8 +82,8 @@ pub(super) async fn connect(
         }
     }
     if let Err(rejection) = admit_server(&welcome, admission) {
-        // Tell the server that it is rejected. A node usually learns of its rejection from the response to its own
-        // hello, but the server may never send a hello, for example while it believes that it is the leader.
+        // A node usually learns of its rejection from the response to its own hello. But the server may never send a
+        // hello, for example while it believes that it is the leader.
         send(stream, Direction::Request, KIND_REJECTED, &rejection.message().header).await?;
         return Err(refused(rejection.why));
     }
@@ -111,7 +100,6 @@ async fn ask_for_release(
     admission.check_release(&response.message).map_err(refused)
 }
 
-/// An error if the server is not the cluster or the node that the caller wants.
 fn check_welcome(hello: &Hello, welcome: &Welcome) -> Result<()> {
     if !hello.cluster.is_nil() && welcome.cluster != hello.cluster {
         return Err(refused(format!("it belongs to cluster {}, not {}", welcome.cluster, hello.cluster)));
@@ -122,8 +110,8 @@ fn check_welcome(hello: &Hello, welcome: &Welcome) -> Result<()> {
     }
 }
 
-/// Between two nodes, the caller checks the admission of the server too. For example, a candidate must not count the
-/// vote of a server that has forgotten its earlier votes.
+/// The caller checks the server too. For example, a candidate must not count the vote of a server that has forgotten
+/// its earlier votes.
 fn admit_server(welcome: &Welcome, admission: Option<&dyn AdmissionCheck>) -> std::result::Result<(), Rejection> {
     match (welcome.node, admission) {
         (Some(node), Some(admission)) => admission.admit(node, &welcome.start),
@@ -131,15 +119,13 @@ fn admit_server(welcome: &Welcome, admission: Option<&dyn AdmissionCheck>) -> st
     }
 }
 
-/// A peer has rejected this process: report that to [`AdmissionCheck::expelled`]. A client has no admission check.
 pub(super) fn report_expulsion(admission: Option<&dyn AdmissionCheck>, rejection: Rejection) {
     if let Some(admission) = admission {
         admission.expelled(rejection);
     }
 }
 
-/// The other end has rejected this process: decode the rejection in `header`, and pass it to `report`. Returns the
-/// error with which the connection or the call fails.
+/// Returns the error with which the connection or the call fails.
 pub(super) fn report_rejection(header: &[u8], report: impl FnOnce(Rejection)) -> Error {
     match codec::decode::<Rejection>("rejection", header) {
         Ok(rejection) => {
@@ -150,8 +136,7 @@ pub(super) fn report_rejection(header: &[u8], report: impl FnOnce(Rejection)) ->
     }
 }
 
-/// The server's end of the handshake. Returns the hello if the caller is accepted. `proven_role` is the role in the
-/// caller's certificate, if it has presented one. `admit` decides whether a start of a node may take part.
+/// The server's end of the handshake. `proven_role` is the role in the caller's certificate.
 pub(super) async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Identity,
@@ -159,8 +144,8 @@ pub(super) async fn accept(
     admit: impl FnOnce(NodeId, &Start) -> std::result::Result<(), Rejection>,
 ) -> Result<Hello> {
     let first = match frame::read_first_frame(stream, HANDSHAKE_BYTES_MAX).await {
-        // This error means that the caller has begun a TLS handshake, although this process has no certificate.
-        // The caller cannot decode the response, but sees that it is not TLS.
+        // The caller has begun a TLS handshake, although this process has no certificate. The caller cannot decode the
+        // response, but sees that it is not TLS.
         Err(e) if e.kind() == ErrorKind::Unsupported => return Err(refuse_unread(stream, e).await),
         first => first?,
     };
@@ -199,14 +184,12 @@ fn decode_hello(first: &Message) -> std::result::Result<Hello, Denial> {
 
 /// Refuse a caller whose hello has not been read. Returns `why`.
 pub(super) async fn refuse_unread(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), why: Error) -> Error {
-    // Linger before the connection is closed, so that the caller can still read the response.
     if send(stream, Direction::Response, KIND_REFUSED, why.to_string().as_bytes()).await.is_ok() {
         tls::linger(stream).await;
     }
     why
 }
 
-/// Decide whether to accept a caller. The parameters are those of [`accept`].
 fn check_hello(
     own: &Identity,
     hello: &Hello,
@@ -217,7 +200,6 @@ fn check_hello(
 
     let refuse = |why: String| Err(Denial::Refused(why));
     match hello.node {
-        // A client needs no admission.
         None if hello.purpose == Purpose::Client => Ok(()),
         None => refuse(format!("a client may not open a link for {:?} messages", hello.purpose)),
         Some(node) if proven_role == Some(Role::Client) => {
@@ -234,8 +216,7 @@ fn check_hello(
 fn check_destination(own: &Identity, hello: &Hello, proven_role: Option<Role>) -> std::result::Result<(), Denial> {
     let refuse = |why: String| Err(Denial::Refused(why));
 
-    // If `keelfs recover` has replaced the caller's cluster with this one, a calling node is rejected, and a client is
-    // refused with the same reason. The caller counts as a node only if its certificate does not contradict its hello.
+    // The caller counts as a node only if its certificate does not contradict its hello.
     if lineage::supersedes(own.cluster, hello.cluster) {
         let rejection = Rejection::superseded(hello.cluster, own.cluster);
         let is_node = hello.node.is_some() && proven_role != Some(Role::Client);
@@ -254,12 +235,10 @@ fn check_destination(own: &Identity, hello: &Hello, proven_role: Option<Role>) -
     Ok(())
 }
 
-/// How an error names a process with this node id. `None`: the process is not a node.
 fn name(node: Option<NodeId>) -> String {
     node.map_or("not a node".into(), |node| format!("node {node}"))
 }
 
-/// Send one frame of the handshake. It has no body.
 async fn send(stream: &mut (impl AsyncWrite + Unpin), direction: Direction, kind: u8, header: &[u8]) -> Result<()> {
     let message = Message { kind, header: Bytes::copy_from_slice(header), body: Bytes::new() };
     let call = Release::own().map_or(0, Release::to_number);
@@ -267,7 +246,6 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), direction: Direction, kind
     stream.flush().await
 }
 
-/// The error for a connection whose other end has responded, but which may not be used.
 fn refused(why: String) -> Error {
     Error::new(ErrorKind::PermissionDenied, why)
 }

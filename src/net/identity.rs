@@ -1,9 +1,8 @@
 //! Who a process is, and whether it may take part.
 //!
-//! In each handshake, both ends present their [`Identity`]. A node id alone is not enough. For example, node 2 starts
-//! from an old copy of its data directory, and has forgotten a vote. If it voted again, a term could get two leaders.
-//! So a node also describes its [`Start`]: which data directory it runs on, and how often that directory was started.
-//! The [`AdmissionCheck`] of the other end examines the start, and may answer with a [`Rejection`].
+//! A node id alone is not enough. For example, node 2 starts from an old copy of its data directory, and has forgotten
+//! a vote. If it voted again, a term could get two leaders. So a node also describes its [`Start`], which the
+//! [`AdmissionCheck`] of the other end examines.
 
 use super::keys::{Keys, Limit};
 use super::message::{KIND_REJECTED, Message, Purpose, SUPERSEDED};
@@ -14,25 +13,24 @@ use std::sync::Arc;
 
 pub type NodeId = u64;
 
-/// How a process identifies itself; the other end of every handshake checks it.
+/// How a process identifies itself in a handshake.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The id of the cluster. It is nil for a client that accepts any cluster.
+    /// Nil for a client that accepts any cluster.
     pub cluster: uuid::Uuid,
-    /// `None`: a client (a mount without a replica, the CLI).
+    /// `None`: a client.
     pub node: Option<NodeId>,
-    /// A client has no data directory, so all fields of its start are zero.
+    /// All zeros for a client.
     pub start: Start,
-    /// With a certificate, every connection is encrypted and both ends prove their role. Without one, nothing is
-    /// encrypted.
+    /// `None`: nothing is encrypted.
     pub keys: Option<Keys>,
 }
 
-/// One start of a node. The cluster records the starts of each node, and compares a new start with that record. So it
-/// notices a data directory that was emptied or replaced by an old copy.
+/// One start of a node. The cluster compares it with the recorded starts, and so detects a data directory that was
+/// emptied or replaced by an old copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Start {
-    /// Chosen at random when the data directory was created. A directory that was emptied gets another value.
+    /// Chosen at random when the data directory was created.
     pub instance: uuid::Uuid,
     /// The number of this start. It is stored in the data directory and rises at each start, so an old copy of the
     /// directory repeats a number that was used before.
@@ -45,12 +43,12 @@ pub struct Start {
     pub log_end: u64,
 }
 
-/// Decides which starts of nodes may take part. In a handshake between nodes, each end checks the other.
+/// Decides which starts of nodes may take part.
 pub trait AdmissionCheck: Send + Sync + 'static {
     /// `Err`: this start of this node may never take part.
     fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection>;
 
-    /// Called in the opposite case: the admission check of another node has rejected this process.
+    /// The admission check of another node has rejected this process.
     fn expelled(&self, rejection: Rejection);
 
     /// The request whose response names the release of a node. Up to 0.11.0, the handshake does not.
@@ -67,14 +65,13 @@ pub trait AdmissionCheck: Send + Sync + 'static {
 /// Why a start of a node may never take part in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Rejection {
-    /// `true`: the node was removed from the membership. `false`: its data directory has lost state, or it belongs to
-    /// an old cluster that `keelfs recover` has replaced with a new one.
+    /// `true`: the node was removed from the membership. `false`: its data directory has lost state, or `keelfs
+    /// recover` has replaced its cluster.
     pub removed: bool,
     pub why: String,
 }
 
 impl Rejection {
-    /// For a node whose cluster was [replaced](super::lineage).
     pub(super) fn superseded(old: uuid::Uuid, new: uuid::Uuid) -> Rejection {
         Rejection { removed: false, why: format!("{SUPERSEDED}{old} with cluster {new}") }
     }
@@ -85,7 +82,6 @@ impl Rejection {
         self.why.starts_with(SUPERSEDED)
     }
 
-    /// The message that notifies the rejected node.
     pub(super) fn message(&self) -> Message {
         match codec::encode("rejection", self) {
             Ok(bytes) => Message { kind: KIND_REJECTED, header: bytes.into(), body: Bytes::new() },

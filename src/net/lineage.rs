@@ -1,14 +1,11 @@
 //! The id of a recovered cluster says which cluster it replaces.
 //!
 //! After the loss of a majority, `keelfs recover` makes a new cluster from a remaining node. Nodes and clients of the
-//! old cluster may come back later, and must learn that their cluster was replaced. For example, cluster A is recovered
-//! at entry 90, which gives cluster B. The id of B contains its *family*, a number that all clusters which descend from
-//! A have in common. The id also counts one recovery, and names entry 90. From the two ids alone, anybody can tell that
-//! B [supersedes] A.
+//! old cluster may come back later, and must learn that their cluster was replaced. From the two ids alone, anybody can
+//! tell that one cluster [supersedes] the other.
 //!
-//! These facts are in the id because every node stores the id anyway, and every handshake sends it. So all members of a
-//! recovered cluster, also those that join later, recognise the nodes and clients of its predecessors. And a client
-//! that reaches both clusters knows which one is current.
+//! These facts are in the id because every node stores the id anyway, and every handshake sends it. So members that
+//! join later recognise the predecessors too, and a client that reaches both clusters knows which one is current.
 //!
 //! The id is a UUID of version 8, whose content RFC 9562 leaves open. A *first cluster*, which no recovery has made,
 //! may have any id, because users can choose it. These are the bits of a recovered cluster's id, from the highest:
@@ -27,7 +24,6 @@
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A range of bits in the id.
 #[derive(Clone, Copy)]
 struct BitField {
     lowest_bit: u32,
@@ -40,7 +36,6 @@ const CHECKSUM: BitField = BitField { lowest_bit: 64, width: 12 };
 const RECOVERIES: BitField = BitField { lowest_bit: 56, width: 6 };
 const ENTRY: BitField = BitField { lowest_bit: 16, width: 40 };
 
-/// The version of UUIDs with custom content.
 const CUSTOM_VERSION: u64 = 8;
 
 /// A new id for the cluster that continues `cluster` after the given log entry.
@@ -71,18 +66,15 @@ pub fn supersedes(cluster: Uuid, other: Uuid) -> bool {
     new.family == old.family && has_more_recoveries && may_continue_log
 }
 
-/// The last log entry of the predecessor. `None`: the cluster has no predecessor.
+/// The last log entry of the predecessor, if there is one.
 pub fn recovered_at(cluster: Uuid) -> Option<u64> {
     let lineage = Lineage::of(cluster);
     (lineage.recoveries > 0).then_some(lineage.entry)
 }
 
-/// What the id of a cluster says about its predecessors.
 struct Lineage {
     family: u64,
-    /// The number of recoveries since the first cluster.
     recoveries: u64,
-    /// The last log entry of the predecessor; 0 for a first cluster.
     entry: u64,
 }
 
@@ -93,13 +85,11 @@ impl Lineage {
         if is_recovered {
             Lineage { family: FAMILY.get(id), recoveries: RECOVERIES.get(id), entry: ENTRY.get(id) }
         } else {
-            // Any other id is that of a first cluster.
             Lineage { family: xxh3_64(cluster.as_bytes()) & FAMILY.value_max(), recoveries: 0, entry: 0 }
         }
     }
 }
 
-/// The checksum of all bits of an id except those of the checksum itself.
 fn checksum(id: u128) -> u64 {
     let without_checksum = CHECKSUM.set(id, 0);
     xxh3_64(&without_checksum.to_be_bytes()) & CHECKSUM.value_max()
@@ -114,7 +104,7 @@ impl BitField {
         (id >> self.lowest_bit) as u64 & self.value_max()
     }
 
-    /// The id with this value in the field. A value that does not fit becomes the highest value that does.
+    /// A value that does not fit becomes the highest value that does.
     fn set(self, id: u128, value: u64) -> u128 {
         let mask = u128::from(self.value_max()) << self.lowest_bit;
         let bits = u128::from(value.min(self.value_max())) << self.lowest_bit;

@@ -1,25 +1,22 @@
 //! The basic types of the network layer: a message, the purpose of a connection, and the errors of a call.
 //!
-//! A *link* is the calling end of a connection. In a *call*, the link sends one message as a request, and gets one
-//! message as the response. Each message has a *kind*, a number that tells the receiver how to decode it. The kinds
-//! from 252 on belong to this crate; the users of links define the others.
+//! Each message has a *kind*, a number that tells the receiver how to decode it. The kinds from 252 on belong to this
+//! crate; the users of links define the others.
 
 use super::tls_error::DateError;
 use bytes::Bytes;
 use std::net::SocketAddr;
 
-/// The first message of a connection, in both directions. In this *handshake*, each end says who it is.
+/// The first message of a connection, in both directions.
 pub(super) const KIND_HELLO: u8 = 255;
 /// A response that gives the reason, as text, why the server sends no regular response.
 pub(super) const KIND_REFUSED: u8 = 254;
-/// A [`Rejection`](super::Rejection) of the node that gets this message. A refusal concerns only one message, but a
-/// rejection says that the node may never take part in the cluster, for example because it was removed. A server sends
-/// it as the response to a hello or to a later request. A caller sends it as a request at the end of the handshake.
+/// A [`Rejection`](super::Rejection) of the node that gets this message. A server sends it as the response to a hello
+/// or to a later request. A caller sends it as a request at the end of the handshake.
 pub(super) const KIND_REJECTED: u8 = 253;
-/// A request or a response with which machines exchange the ledger of certificates (see [`gossip`](super::gossip)).
+/// A request or a response of [`gossip`](super::gossip).
 pub(super) const KIND_LEDGER: u8 = 252;
 
-/// A message in either direction: a kind, a bounded header, and raw bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     pub kind: u8,
@@ -30,14 +27,13 @@ pub struct Message {
 }
 
 impl Message {
-    /// The response that a server sends if it cannot handle a message, or cannot send the regular response.
-    /// [`Link::call`](super::Link::call) returns it as [`NetError::Refused`].
+    /// [`Link::call`](super::Link::call) returns this response as [`NetError::Refused`].
     pub fn refused(why: impl Into<String>) -> Message {
         Message { kind: KIND_REFUSED, header: Bytes::from(why.into().into_bytes()), body: Bytes::new() }
     }
 }
 
-/// What a link is for. A node keeps one link of each purpose to each other node.
+/// What a link is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Purpose {
     /// Votes, leadership transfers, and heartbeats. Heartbeats also confirm before a read that the leader still leads.
@@ -50,7 +46,6 @@ pub enum Purpose {
     Client,
 }
 
-/// Why a call returned no response.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NetError {
     /// No connection was established in time, so the message was not sent.
@@ -66,7 +61,6 @@ pub enum NetError {
     /// The message has arrived, and the server has responded with [`Message::refused`], or has rejected this node.
     #[error("{address} refused the message: {why}")]
     Refused { address: SocketAddr, why: String },
-    /// The message is too large to be sent.
     #[error("{what}: {length} bytes exceed the limit of {limit}")]
     TooLarge { what: &'static str, length: usize, limit: usize },
     /// Like `Handshake`, but the only reason is that a certificate has expired or is not valid yet.
@@ -77,9 +71,8 @@ pub enum NetError {
 /// The reason in [`NetError::Connect`] if the machine responds but refuses the connection.
 pub(super) const NOTHING_LISTENS: &str = "no process listens there";
 
-/// After `keelfs recover` has replaced a cluster, the new cluster's nodes accept no caller from the old one. The reason
-/// that they give begins with these words, by which the caller recognises the case. A field in the handshake's response
-/// cannot be added for that, because earlier releases must still decode the response.
+/// How the reason begins with which a recovered cluster turns away the callers of its predecessors. The handshake's
+/// response cannot get a field for that, because earlier releases must still decode it.
 pub(super) const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
 
 impl NetError {
@@ -88,12 +81,10 @@ impl NetError {
         matches!(self, NetError::Connect { why, .. } if why == NOTHING_LISTENS)
     }
 
-    /// A process listens there, but one end does not accept the other.
     pub fn is_failed_handshake(&self) -> bool {
         matches!(self, NetError::Handshake { .. } | NetError::CertificateDate { .. })
     }
 
-    /// Why a certificate was refused, if it was refused only for its dates.
     pub fn date_error(&self) -> Option<DateError> {
         if let NetError::CertificateDate { why, .. } = self { Some(*why) } else { None }
     }

@@ -1,13 +1,9 @@
 //! Connections between nodes, and from clients to nodes: frames, handshake, encryption and timeouts.
 //!
-//! A [`Link`] is one TCP connection that carries many calls at once: each request frame gets one response frame with
-//! the same call number, in any order. A [`Server`] accepts links, checks the callers, and passes each message to a
-//! [`Handler`]. Messages are opaque here.
-//!
-//! For example, a leader calls [`Link::call`] with a heartbeat for node 2. The link connects, both ends check each
-//! other in a handshake, and the heartbeat goes out as call 1. The handler of node 2 returns a message, which comes
-//! back as the response to call 1. A node keeps one link to each other node for each [`Purpose`], such as heartbeats or
-//! log entries, so that bulk data never delays that heartbeat.
+//! A *link* ([`Link`]) is the calling end of a TCP connection that carries many calls at once. In a *call*, one request
+//! gets one response with the same call number, in any order. A [`Server`] accepts links, checks the callers, and
+//! passes each message to a [`Handler`]. Messages are opaque here. A node keeps one link to each other node for each
+//! [`Purpose`], so that bulk data never delays a heartbeat.
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -33,8 +29,7 @@
 //! * The bytes in flight are bounded for each link, and for all clients together. A server reserves space for the
 //!   largest response that a request can get, and makes the response only when that space is free.
 //! * Every call has a deadline. It is postponed while a slow link delivers large responses (`link/arrivals.rs`).
-//! * This module does not know the members of the cluster. Its user supplies an [`AdmissionCheck`], which keeps out
-//!   nodes that were removed, or whose data directory has lost state.
+//! * This module does not know the members of the cluster. Its user supplies an [`AdmissionCheck`].
 //! * A client that does not know the cluster id yet (the CLI) may connect without it. A node may not.
 //! * With [`Keys`], links are encrypted (TLS 1.3), and both ends prove by certificates of the cluster's own CA whether
 //!   they are nodes or clients. A certificate names a role but no node id, because a node needs its certificate before

@@ -1,9 +1,8 @@
 //! The test that the members of a cluster can reach a new node, before that node joins.
 //!
 //! The new node does not run yet. So its machine listens at the node's future address, and sends a random *token* to
-//! every caller ([`answer_at`]). The members are given the address and the token. Each member connects, and compares
-//! what it receives with the token ([`reaches`]). This finds closed ports, wrong addresses, and addresses such as
-//! 127.0.0.1, which lead each member to its own machine.
+//! every caller. Each member connects, and compares what it receives with the token. This finds closed ports, wrong
+//! addresses, and addresses such as 127.0.0.1, which lead each member to its own machine.
 
 use super::address::{LOOKUP_FAILED, NodeAddress};
 use super::dial::connect;
@@ -17,16 +16,14 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-/// Time for the lookup, the connection and the token together. The wait for the token is limited to half of this time,
-/// so that a program that accepts the connection and stays silent is reported as [`TAKEN`], not as "no response".
+/// Time for the lookup, the connection and the token together. The token gets only half of it, so that a program that
+/// accepts the connection and stays silent is reported as [`TAKEN`].
 const REACH_TIME: Duration = Duration::from_secs(2);
 
-/// The reason if a process accepts the connection, but does not send the token.
 const TAKEN: &str = "another program listens there";
 
-/// Whether this error of [`reaches`] would remain once the new node runs: another program has the port, or the host
-/// name is unknown. Other errors may be harmless: if the node's data directory is prepared on another machine, nothing
-/// listens at the node's address yet.
+/// Whether this error of [`reaches`] would remain once the new node runs. Other errors may be harmless: if the node's
+/// data directory is prepared on another machine, nothing listens at the node's address yet.
 ///
 /// The error is recognised by its words, because members of all releases report it as text.
 pub fn is_hopeless(why: &str) -> bool {
@@ -35,11 +32,10 @@ pub fn is_hopeless(why: &str) -> bool {
 
 /// Listen at this address and send the token to every caller, until the returned value is dropped.
 pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOnDropHandle<()>> {
-    // A node with a host name listens on all addresses. The members may resolve that name to IPv4 or to IPv6.
+    // The members may resolve a host name to IPv4 or to IPv6.
     let with_ipv6 = true;
     let listener = match listen(address.to_listen(), with_ipv6).await {
-        // With network address translation, the members use an address that this machine does not have. Then listen on
-        // all IPv4 addresses that it has.
+        // With network address translation, the members use an address that this machine does not have.
         Err(e) if e.kind() == io::ErrorKind::AddrNotAvailable => {
             TcpListener::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()))).await?
         }
@@ -48,7 +44,7 @@ pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOn
     let task = tokio::spawn(async move {
         loop {
             if let Ok((mut stream, _)) = listener.accept().await {
-                // If the write fails, the member that has connected misses the token, and reports that.
+                // If the write fails, the member misses the token, and reports that.
                 let _ = stream.write_all(token.as_bytes()).await;
             }
         }
@@ -56,7 +52,6 @@ pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOn
     Ok(AbortOnDropHandle::new(task))
 }
 
-/// Connect to this address and check that it sends the token. `Err`: why not.
 pub async fn reaches(address: &NodeAddress, token: Uuid) -> Result<(), String> {
     let attempt = async {
         let address = address.looked_up().await.map_err(|e| e.to_string())?;

@@ -22,7 +22,6 @@ impl Release {
         Some(Release([next_number()?, next_number()?, next_number()?]))
     }
 
-    /// Why no node of this build works with this `node`, if that runs this release.
     pub fn check_peer(self, node: NodeId) -> Result<(), String> {
         let oldest = Release::OLDEST_PEER;
         if self >= oldest {

@@ -1,20 +1,18 @@
 //! Accepts the connections of clients and other nodes, passes each request to a handler, and limits how much the
 //! callers may use at once.
 //!
-//! Each connection has one task. It completes the handshake, and then reads requests and writes responses. Each request
-//! gets a task of its own, which runs the [`Handler`] and queues the response. So a slow request does not delay later
-//! ones on the same connection.
+//! Each connection has one task, and each request gets a task of its own. So a slow request does not delay later ones
+//! on the same connection.
 //!
-//! A caller is a client or a *peer*, which is another node. No caller may exhaust the node's memory, so a *call* (a
-//! request and its response) takes *permits* from *budgets*, which are semaphores. There are budgets for:
+//! A caller is a client or a *peer*, which is another node. No caller may exhaust the node's memory, so a call takes
+//! permits from *budgets*, which are semaphores. There are budgets for:
 //!
 //! * the number of calls in progress on one connection;
 //! * the bytes of requests: one budget for all clients together, and one for each connection of a peer;
 //! * the bytes of responses: one budget for each connection, and one more for all clients together.
 //!
-//! For example, a client's write of 1 MiB takes one permit for the call, and 1 MiB of permits for the request. If
-//! either budget is used up, the server stops reading from that connection until other calls end. Peers share no budget
-//! with clients, so clients cannot use up what Raft needs.
+//! If a budget for calls or requests is used up, the server stops reading from that connection until other calls end.
+//! Peers share no budget with clients, so clients cannot use up what Raft needs.
 
 use super::frame::{self, Frame, Prelude, WriteDeadline, write_frames};
 use super::gossip;
@@ -40,9 +38,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Time limit of a handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
-/// The most handshakes in progress; see [`Handshakes`].
 const HANDSHAKES_MAX: usize = 512;
 /// The time limit of the oldest handshake while another connection waits to begin its own.
 const HANDSHAKE_TIME_CROWDED: Duration = Duration::from_millis(250);
@@ -50,25 +46,18 @@ const HANDSHAKE_TIME_CROWDED: Duration = Duration::from_millis(250);
 const CLIENT_IDLE: Duration = Duration::from_secs(300);
 /// An idle client is disconnected after this shorter time if another client was refused because too many are connected.
 const CLIENT_IDLE_CROWDED: Duration = Duration::from_secs(10);
-/// The most calls of one connection in progress at one time.
 const CALLS_MAX: usize = 1024;
-/// Read buffers for each connection of a peer and of a client. That of a client is small because there are many
-/// clients; larger reads bypass the buffer.
+/// The read buffer of a client is small because there are many clients; larger reads bypass the buffer.
 const PEER_BUFFER_BYTES: usize = 64 << 10;
 const CLIENT_BUFFER_BYTES: usize = 2 << 10;
-/// The most bytes of requests in progress from one connection of a peer.
 const PEER_BYTES_MAX: usize = 64 << 20;
-/// The most bytes of requests in progress from all clients together.
 const CLIENT_BYTES_MAX: usize = 256 << 20;
-/// Largest header that a client may send. The header holds the encoded command, and a larger header closes the
-/// connection. The limit is twice that of a command, so that a command that is only slightly too large gets an error
-/// response instead.
+/// A larger header from a client closes the connection. The limit is twice that of a command, so that a command that is
+/// only slightly too large gets an error response instead.
 const CLIENT_HEADER_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
-/// A frame above this size counts as large.
 const SMALL_FRAME_BYTES: usize = 64 << 10;
 /// The most large frames of clients that may be arriving at one time.
 const LARGE_ARRIVING_MAX: usize = 128;
-/// The most bytes of responses in progress to all clients together.
 const CLIENT_RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 /// What a server does with a message.
@@ -76,24 +65,20 @@ pub trait Handler: Send + Sync + 'static {
     /// Called in the order of arrival on a link. The futures run concurrently, each in a task of its own.
     fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static;
 
-    /// Estimated size of the response to this message, in bytes; 0 if it is small. The response is not started until
-    /// there is space for this many bytes.
+    /// The estimated size of the response; 0 if it is small. The response is not started until there is space for it.
     fn answer_bytes(&self, _message: &Message) -> usize {
         0
     }
 
-    /// Whether this message counts as a use of the caller's certificate. The [ledger](super::keys::Ledger) records
-    /// which certificates were used, so that the operator can revoke the unused ones.
+    /// Whether this message counts as a use of the caller's certificate in the [ledger](super::keys::Ledger).
     fn is_use_of_key(&self, _message: &Message) -> bool {
         true
     }
 
-    /// Called when a calling peer rejects this process, which may then never take part in the cluster.
+    /// Called when a calling peer rejects this process.
     fn expelled(&self, _rejection: Rejection) {}
 
-    /// Check a calling peer, in its handshake and again at each request. `Err`: this [`Start`] of the peer may never
-    /// take part in the cluster, for example because the peer runs on an old copy of its data directory (see
-    /// [`AdmissionCheck`](super::AdmissionCheck)).
+    /// Check the admission of a calling peer, in its handshake and again at each request.
     fn admit(&self, _node: NodeId, _start: &Start) -> std::result::Result<(), Rejection> {
         Ok(())
     }
@@ -106,11 +91,9 @@ pub trait Handler: Send + Sync + 'static {
 
 /// A connection after its handshake.
 struct Accepted {
-    /// The two directions of the connection.
     wire: Wire,
-    /// What the caller has said about itself in the handshake.
     hello: Hello,
-    /// The caller's certificate. `None`: this process uses no certificates.
+    /// `None`: this process uses no certificates.
     certificate: Option<PeerCertificate>,
 }
 
@@ -119,7 +102,6 @@ struct Connection {
     caller: Caller,
     /// The caller's certificate, until the ledger has recorded that it is in use.
     unrecorded_certificate: Option<PeerCertificate>,
-    /// The budget for the bytes of this caller's requests.
     request_bytes: Arc<Semaphore>,
     responses: Responses,
     /// Cancelled when the connection has ended. That ends a client's requests, and all requests about the ledger.
@@ -129,30 +111,24 @@ struct Connection {
 /// What a caller may use while it is connected.
 struct Budgets {
     request_bytes: Arc<Semaphore>,
-    /// The budget for responses that a client shares with all clients. A peer has only that of its connection.
     shared_response_bytes: Option<Arc<Semaphore>>,
-    /// Counts a client against the number of clients. Peers are not counted.
+    /// Peers are not counted.
     _client_permit: Option<OwnedSemaphorePermit>,
 }
 
 struct TooManyClients;
 
-/// Accepts links until it is stopped.
 pub struct Server<H> {
-    /// The identity of this process.
     own: Identity,
     handler: Arc<H>,
     /// One permit for each connected client.
     clients: Arc<Semaphore>,
     /// Tells the connections of idle clients that another client was refused because too many are connected.
     crowded: Notify,
-    /// The budget for the bytes of requests from all clients.
     client_bytes: Arc<Semaphore>,
     /// One permit for each large frame of a client that is arriving.
     large_arriving: Arc<Semaphore>,
-    /// The budget for the bytes of responses to all clients.
     client_response_bytes: Arc<Semaphore>,
-    /// Logs refused connections, and only counts the repetitions of a reason.
     refused: Repeated,
     stop: CancellationToken,
     /// The tasks of all connections and requests.
@@ -183,7 +159,6 @@ impl<H: Handler> Server<H> {
         }
     }
 
-    /// Accept connections forever, and start a task for each.
     async fn accept(self: Arc<Self>, listener: impl Listener) {
         let mut handshakes = Handshakes::default();
         loop {
@@ -206,10 +181,8 @@ impl<H: Handler> Server<H> {
         }
     }
 
-    /// The task of one connection: complete the handshake, and then serve the caller.
-    ///
     /// The token `handshake_ended` works in both directions. This task cancels it to tell [`Handshakes`] that the
-    /// handshake has ended. [`Handshakes`] cancels it to abort a slow handshake while other connections wait.
+    /// handshake has ended. [`Handshakes`] cancels it to abort a slow handshake.
     async fn run_connection(
         self: Arc<Self>,
         wire: Wire,
@@ -240,8 +213,7 @@ impl<H: Handler> Server<H> {
         self.refused.warn(why, format_args!("refused a connection from {address}: {why}"));
     }
 
-    /// Encrypt the connection if this process has a certificate, and identify the caller. `allowed` is the result of
-    /// [`Listener::check_caller`].
+    /// `allowed` is the result of [`Listener::check_caller`].
     async fn shake_hands(&self, wire: Wire, allowed: Result<()>) -> Result<Accepted> {
         let (mut wire, certificate) = match &self.own.keys {
             Some(keys) => {
@@ -262,12 +234,9 @@ impl<H: Handler> Server<H> {
         Ok(Accepted { wire, hello, certificate })
     }
 
-    /// Read requests and write responses, until either direction ends or the caller's certificate becomes invalid.
     async fn serve(self: Arc<Self>, Accepted { wire, hello, certificate }: Accepted, address: SocketAddr) {
         let Wire { read, mut write } = wire;
         let Hello { node, start, purpose, .. } = hello;
-        // `key` identifies the caller's certificate, and `limit` is what that certificate allows if it is scoped.
-        // Without certificates, all callers have the key 0, and no limit.
         let key = certificate.as_ref().map_or(0, PeerCertificate::id);
         let limit = certificate.as_ref().and_then(PeerCertificate::limit);
         let caller = Caller { address, node, start, purpose, key, limit };
@@ -297,7 +266,6 @@ impl<H: Handler> Server<H> {
         }
     }
 
-    /// A peer gets a budget of its own. A client counts against the number of clients, and shares their budgets.
     fn budgets_for(&self, caller: &Caller) -> std::result::Result<Budgets, TooManyClients> {
         if caller.node.is_some() {
             let request_bytes = Arc::new(Semaphore::new(PEER_BYTES_MAX));
@@ -311,16 +279,14 @@ impl<H: Handler> Server<H> {
         })
     }
 
-    /// Read the requests of one connection, and start a task for each. Ends without an error if the caller closes the
-    /// connection, or is a client that stays idle.
+    /// Ends without an error if the caller closes the connection, or is a client that stays idle.
     async fn read_requests(&self, read: impl AsyncRead + Unpin, mut connection: Connection) -> Result<()> {
         let is_peer = connection.caller.node.is_some();
         let buffer_bytes = if is_peer { PEER_BUFFER_BYTES } else { CLIENT_BUFFER_BYTES };
         let mut read = BufReader::with_capacity(buffer_bytes, read);
         let calls = Arc::new(Semaphore::new(CALLS_MAX));
         loop {
-            // Wait for the next frame. Its *prelude* is its fixed first part, which gives the length of the rest.
-            // Only clients are disconnected for being idle. If a frame arrives just as that time ends, the frame wins.
+            // If a frame arrives just as the idle time ends, the frame wins.
             let prelude = tokio::select! {
                 biased;
                 prelude = frame::read_prelude(&mut read) => prelude?,
@@ -331,8 +297,8 @@ impl<H: Handler> Server<H> {
             let (frame, bytes_permit) =
                 self.read_request(&mut read, prelude, &connection.caller, &connection.request_bytes).await?;
 
-            // Admission is checked in both directions. A calling peer checks this node only after it has got the
-            // response to its handshake. So the peer's rejection arrives as a request.
+            // A calling peer checks this node only after it has got the response to its handshake. So the peer's
+            // rejection arrives as a request.
             if frame.message.kind == KIND_REJECTED && is_peer {
                 let report = |rejection| self.handler.expelled(rejection);
                 return Err(handshake::report_rejection(&frame.message.header, report));
@@ -340,8 +306,7 @@ impl<H: Handler> Server<H> {
 
             let call = CallInProgress { number: frame.call, permit: call_permit, request_bytes: bytes_permit };
 
-            // This crate answers requests about the ledger of certificates itself, without the handler. A process
-            // without a certificate has no ledger, and passes such a request to the handler like any other.
+            // A process without a certificate has no ledger, and passes such a request to the handler like any other.
             if frame.message.kind == KIND_LEDGER
                 && let Some(keys) = &self.own.keys
             {
@@ -361,7 +326,6 @@ impl<H: Handler> Server<H> {
         }
     }
 
-    /// Record in the ledger that the caller's certificate is in use, if this is the first request that counts as a use.
     fn record_first_use(&self, connection: &mut Connection, request: &Message) {
         if let Some(certificate) = &connection.unrecorded_certificate
             && self.handler.is_use_of_key(request)
@@ -371,7 +335,6 @@ impl<H: Handler> Server<H> {
         }
     }
 
-    /// Start the task that executes a request about the ledger, and queues the response.
     fn spawn_ledger_request(&self, connection: &Connection, call: CallInProgress, request: Message, keys: &Keys) {
         let Connection { caller, responses, disconnected, .. } = connection;
         let response = gossip::respond(keys.clone(), caller.clone(), request);
@@ -387,11 +350,10 @@ impl<H: Handler> Server<H> {
         self.handler.admit(node, start).map_err(|rejection| rejection.message())
     }
 
-    /// Pass a request to the handler, and start the task that awaits the response and queues it.
     fn spawn_request(&self, connection: &Connection, call: CallInProgress, request: Message) {
         let Connection { caller, responses, disconnected, .. } = connection;
         let expected_bytes = self.handler.answer_bytes(&request);
-        // A peer was admitted in its handshake, but may have been rejected since. So each request checks again.
+        // A peer was admitted in its handshake, but may have been rejected since.
         let admitted = match caller.node {
             Some(node) => self.check_peer(node, &caller.start),
             None => Ok(()),
@@ -411,8 +373,6 @@ impl<H: Handler> Server<H> {
         }
     }
 
-    /// Read the rest of a frame, and count its bytes against `request_bytes`: the budget of one peer, or that of all
-    /// clients.
     async fn read_request(
         &self,
         read: &mut (impl AsyncRead + Unpin),
@@ -421,7 +381,7 @@ impl<H: Handler> Server<H> {
         request_bytes: &Arc<Semaphore>,
     ) -> Result<(Frame, OwnedSemaphorePermit)> {
         let bytes = prelude.bytes();
-        // The frame of a peer is counted before it is read, and so before it takes any memory.
+        // The frame of a peer is counted before it takes any memory.
         if caller.node.is_some() {
             let permit = permits(request_bytes.clone(), bytes).await?;
             return Ok((prelude.read_rest(read).await?, permit));
@@ -438,16 +398,13 @@ impl<H: Handler> Server<H> {
         Ok((frame, permit))
     }
 
-    /// Returns when an idle client should be disconnected. Normally that is after [`CLIENT_IDLE`].
-    ///
-    /// After [`CLIENT_IDLE_CROWDED`], the client must also give way whenever another client is refused for lack of a
-    /// place. A client with a call in progress need not give way. `calls` is the budget for this client's calls.
+    /// Returns when an idle client should be disconnected. A client with a call in progress need not give way to
+    /// another client.
     async fn idle_timeout(&self, calls: &Semaphore) {
         tokio::time::sleep(CLIENT_IDLE_CROWDED).await;
         let end = Instant::now() + CLIENT_IDLE - CLIENT_IDLE_CROWDED;
         loop {
             let Ok(()) = timeout_at(end, self.crowded.notified()).await else { return };
-            // Another client was refused.
             let has_calls = calls.available_permits() < CALLS_MAX;
             if !has_calls {
                 return;
@@ -460,8 +417,7 @@ impl<H: Handler> Server<H> {
 ///
 /// At [`HANDSHAKES_MAX`], the next connection waits for the oldest handshake, and aborts that handshake when it is
 /// older than [`HANDSHAKE_TIME_CROWDED`]. So connections that stay silent cannot keep real callers out. A real caller
-/// begins its handshake at once, and ends it within that time. So even after a power failure, when all callers connect
-/// at the same time, they only wait, and none is disconnected.
+/// ends its handshake within that time. So even when all callers connect at once after a power failure, they only wait.
 #[derive(Default)]
 struct Handshakes {
     /// Oldest first. Handshakes that have ended are removed only when the queue is full.
@@ -470,12 +426,10 @@ struct Handshakes {
 
 struct Handshake {
     begun: Instant,
-    /// Cancelled when the handshake ends, or to abort it.
     ended: CancellationToken,
 }
 
 impl Handshakes {
-    /// Wait until another handshake may begin, and return its token.
     async fn begin(&mut self) -> CancellationToken {
         while self.in_progress.len() >= HANDSHAKES_MAX {
             self.in_progress.retain(|handshake| !handshake.ended.is_cancelled());

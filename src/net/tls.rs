@@ -1,12 +1,11 @@
 //! Encryption: TLS 1.3 on a connection, in which both ends prove that they belong to the cluster.
 //!
 //! The caller accepts any node with a certificate of the cluster's CA, whatever its address is. The server accepts any
-//! certificate of that CA, and learns from it whether the caller is a node or a client. After TLS, keelfs's own
-//! handshake (`handshake.rs`) decides what the caller may do. Neither end accepts a revoked certificate.
+//! certificate of that CA, and learns from it whether the caller is a node or a client. Neither end accepts a revoked
+//! certificate.
 //!
 //! A process without a certificate does not use TLS. If only one end has a certificate, the connection fails with an
-//! error that says so. For example, a mount without one sends a plain frame to a node that has one. The node recognises
-//! the frame by its first two bytes, and responds with a plain refusal that tells the user what to do.
+//! error that says so.
 
 use super::frame::{self, Direction, Frame};
 use super::keys::{Keys, PeerCertificate, Role};
@@ -22,28 +21,25 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 /// How long a refused caller has to read the reason.
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
-/// Sent to a caller without TLS.
 const TLS_REQUIRED: &str = "this node speaks TLS only: give the caller a certificate of this cluster (--tls DIR), \
     or use sudo on a machine of the cluster";
-/// Sent to a caller whose certificate names no role.
 const NO_ROLE: &str = "the caller's certificate is neither a node's nor a client's: see `keelfs keys --help`";
 
-/// The caller's end of the TLS handshake. Returns the encrypted connection, and the server's certificate.
+/// The caller's end of the TLS handshake.
 pub(super) async fn connect(Wire { read, write }: Wire, keys: &Keys) -> Result<(Wire, PeerCertificate)> {
-    // Every node's certificate has the same name, which stands for the role.
     let name = Role::Node.server_name();
     let stream = TlsConnector::from(keys.client_config()).connect(name, join(read, write)).await.map_err(described)?;
 
     let (_, session) = stream.get_ref();
     match keys.peer_certificate(session.peer_certificates()) {
         Some(certificate) if !certificate.is_revoked() => Ok((into_wire(stream), certificate)),
-        // `None` would mean that the certificate names no role, but TLS has verified that it has a node's `name`. So
-        // the certificate was revoked. "This node" in the message is the server.
+        // TLS has verified that the certificate has a node's `name`, so the certificate was revoked. "This node" in the
+        // message is the server.
         _ => Err(refused("the certificate of this node was revoked".into())),
     }
 }
 
-/// The server's end of the TLS handshake. Returns the encrypted connection, and the caller's certificate.
+/// The server's end of the TLS handshake.
 pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Result<(Wire, PeerCertificate)> {
     // The first bytes reveal a caller without TLS. They are put back in front of the stream.
     let mut first = [0; 2];
@@ -56,8 +52,8 @@ pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Resul
     match TlsAcceptor::from(keys.server_config()).accept(plain).into_fallible().await {
         Ok(stream) => {
             let (_, session) = stream.get_ref();
-            // TLS has checked the signature and the dates. Two checks remain, because TLS knows no revocations, and
-            // checks no name in a caller's certificate. `None` means that the certificate names no role.
+            // TLS has checked the signature and the dates. But it knows no revocations, and checks no name in a
+            // caller's certificate.
             match keys.peer_certificate(session.peer_certificates()) {
                 Some(certificate) if certificate.is_revoked() => {
                     Err(refuse(stream, &format!("{REVOKED}: {NEW_KEYS}")).await)
@@ -74,12 +70,11 @@ pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Resul
     }
 }
 
-/// Send a refusal with this reason to the caller. Returns the error for the server's own end.
+/// Returns the error for the server's own end.
 async fn refuse(mut stream: impl AsyncRead + AsyncWrite + Unpin, why: &str) -> Error {
     // The refusal takes the place of the response in keelfs's own handshake, whose call number is 0.
     let frame = Frame { direction: Direction::Response, call: 0, message: Message::refused(why) };
     let send = async {
-        // A refusal has no body, so its head is the whole frame.
         stream.write_all(&frame.head()).await?;
         stream.flush().await
     };
@@ -90,14 +85,13 @@ async fn refuse(mut stream: impl AsyncRead + AsyncWrite + Unpin, why: &str) -> E
     refused(why.into())
 }
 
-/// Read and drop what the caller still sends, for at most [`LINGER_TIME`]. Closing a socket with unread bytes resets
-/// the connection, and the caller might then lose the reason that was just sent to it.
+/// Read and drop what the caller still sends. Closing a socket with unread bytes resets the connection, and the caller
+/// might then lose the reason that was just sent to it.
 pub(super) async fn linger(read: &mut (impl AsyncRead + Unpin)) {
     let _ = tokio::time::timeout(LINGER_TIME, tokio::io::copy(read, &mut tokio::io::sink())).await;
 }
 
-/// Wait until the certificate of the other end is no longer accepted, for example because it was revoked or has
-/// expired, and return the reason. Without a certificate, this never returns.
+/// Without a certificate, this never returns.
 pub(super) async fn no_longer_accepted(certificate: Option<PeerCertificate>) -> String {
     match certificate {
         Some(certificate) => certificate.wait_until_invalid().await,
@@ -114,8 +108,7 @@ fn into_wire(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Wi
 pub(super) fn described(error: Error) -> Error {
     let Some(why) = error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()) else { return error };
     match DateError::of(why) {
-        // A certificate that has expired or is not valid yet may only seem so by a wrong clock, which may be corrected
-        // soon. The `DateError` stays inside the error, so that code further up can tell that waiting may help.
+        // The `DateError` stays inside the error, so that code further up can tell that waiting may help.
         Some(date_error) => Error::new(ErrorKind::PermissionDenied, date_error),
         None => refused(describe(why)),
     }

@@ -1,19 +1,14 @@
 //! TLS failures in the words of an operator who has to fix them.
-//!
-//! The errors of rustls name the failed check, such as `UnknownIssuer`. [`describe`] says what that means here: the
-//! certificate belongs to another cluster.
 
 use rustls::{AlertDescription, CertificateError, Error as TlsError};
 
-/// The advice for a certificate that must be replaced. It names no single command, because the right one depends on
-/// which machine has the CA.
+/// This advice names no single command, because the right one depends on which machine has the CA.
 pub(super) const NEW_KEYS: &str = "for a new certificate, see --new-keys in `keelfs setup --help`";
 
-/// The words in the reason with which a node refuses a revoked certificate.
 pub(super) const REVOKED: &str = "the caller's key was revoked";
 
-/// Whether `why`, the reason of a refused handshake, says that the certificate of this process is revoked. Nodes send
-/// their reason only as text, so the words are all there is to test.
+/// Whether the reason of a refused handshake says that the certificate of this process is revoked. Nodes send their
+/// reason only as text.
 pub fn is_revocation(why: &str) -> bool {
     why.contains(REVOKED)
 }
@@ -24,11 +19,9 @@ pub fn is_revocation(why: &str) -> bool {
 pub enum DateError {
     #[error("the certificate is not valid yet, by the clock of this machine: correct that clock if it is behind")]
     NotYetValid,
-    /// Usually the certificate really has expired, and the clock is right.
     #[error("the certificate has expired, by the clock of this machine: correct that clock, or {NEW_KEYS}")]
     Expired,
-    /// The other end has refused our certificate. It sends the same TLS alert for a certificate that has expired and
-    /// for one that is not valid yet.
+    /// The other end sends the same TLS alert for a certificate that has expired and for one that is not valid yet.
     #[error(
         "our certificate has expired or is not valid yet, by the clock of the other end: correct that clock, or \
          {NEW_KEYS}"
@@ -37,7 +30,6 @@ pub enum DateError {
 }
 
 impl DateError {
-    /// `None`: the error is not about the dates of a certificate.
     pub(super) fn of(error: &TlsError) -> Option<DateError> {
         use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
         match error {
@@ -49,7 +41,6 @@ impl DateError {
     }
 }
 
-/// The message for a TLS failure.
 pub(super) fn describe(error: &TlsError) -> String {
     if let Some(error) = DateError::of(error) {
         return error.to_string();
@@ -64,7 +55,7 @@ pub(super) fn describe(error: &TlsError) -> String {
         TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "the certificate is not signed by the CA in ca.pem: it belongs to another cluster".into()
         }
-        // Our certificates name a role instead of a host, and every caller demands the name `node.keelfs` of a server.
+        // Our certificates name a role instead of a host.
         TlsError::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         ) => "the certificate is not that of a node".into(),

@@ -30,7 +30,6 @@ const REMOTE_PORT_AT: usize = 22;
 const UID_AT: usize = 80;
 const INODE_AT: usize = 84;
 
-/// Whom a port serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Users {
     /// Whoever reaches the port. Callers must show a certificate, or the operator trusts them all.
@@ -80,7 +79,6 @@ fn reported_owner(local: SocketAddr, remote: SocketAddr) -> Result<Option<u32>> 
     Ok((is_open && is_connected).then(|| u32::from_ne_bytes(field(&response, UID_AT))))
 }
 
-/// The message that asks for one socket.
 fn request(local: SocketAddr, remote: SocketAddr) -> Vec<u8> {
     let family = if local.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let fields: &[&[u8]] = &[
@@ -114,7 +112,6 @@ fn field<const BYTES: usize>(response: &[u8; RESPONSE_BYTES], at: usize) -> [u8;
     std::array::from_fn(|offset| response[at + offset])
 }
 
-/// Like [`reported_owner`], but from the tables in `/proc`.
 fn listed_owner(local: SocketAddr, remote: SocketAddr) -> Result<Option<u32>> {
     let owner_in = |table: &str, local: SocketAddr, remote: SocketAddr| {
         let wanted = [as_listed(local), as_listed(remote)];

@@ -18,11 +18,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// TCP sends a keepalive probe when a connection has been idle for this time.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
-/// An unanswered probe is repeated at this interval, until the connection counts as lost.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
-/// The most connections that may wait to be accepted. The kernel reduces this to its own limit.
+/// The kernel reduces this to its own limit.
 const BACKLOG: u32 = 4096;
 
 /// The two directions of a connection.
@@ -31,9 +29,7 @@ pub struct Wire {
     pub write: Box<dyn AsyncWrite + Send + Unpin>,
 }
 
-/// Accepts connections.
 pub trait Listener: Send + Sync + 'static {
-    /// The next connection, and the address of its caller.
     fn accept(&self) -> impl Future<Output = Result<(Wire, SocketAddr)>> + Send;
 
     /// Fails if the caller at this address, which was just accepted, must be refused whatever it sends.
@@ -42,13 +38,11 @@ pub trait Listener: Send + Sync + 'static {
     }
 }
 
-/// A TCP port, and whom it serves.
 pub struct Port {
     pub listener: TcpListener,
     pub users: Users,
 }
 
-/// Opens connections.
 pub trait Dialer: 'static {
     fn dial(&self, address: SocketAddr) -> BoxFuture<'static, Result<Wire>>;
 }
@@ -57,7 +51,7 @@ thread_local! {
     static DIALER: RefCell<Option<Rc<dyn Dialer>>> = const { RefCell::new(None) };
 }
 
-/// Open all further connections of this thread with `dialer`. For simulations, which run on one thread.
+/// Open all further connections of this thread with `dialer`.
 pub fn dial_through(dialer: Rc<dyn Dialer>) {
     DIALER.set(Some(dialer));
 }
@@ -87,7 +81,6 @@ pub async fn listen(address: SocketAddr, with_ipv6: bool) -> Result<TcpListener>
             Ok(listener) => return Ok(listener),
             // IPv6 works, but the port is taken. That is an error even if the port is still free for IPv4.
             Err(why) if why.kind() == ErrorKind::AddrInUse => return Err(why),
-            // Fall back to IPv4 alone.
             Err(why) => tracing::debug!("cannot listen with IPv6: {why}"),
         }
     }
@@ -113,10 +106,9 @@ impl Listener for TcpListener {
     async fn accept(&self) -> Result<(Wire, SocketAddr)> {
         loop {
             let (stream, address) = TcpListener::accept(self).await?;
-            // `configure` fails if the caller has already disconnected. That is no error of the listener, so wait for
-            // the next caller.
+            // `configure` fails if the caller has already disconnected. That is no error of the listener.
             if let Ok(wire) = configure(stream, UNACKNOWLEDGED_MAX) {
-                // A socket for both protocols reports an IPv4 caller as `::ffff:a.b.c.d`. Return the plain `a.b.c.d`.
+                // A socket for both protocols reports an IPv4 caller as `::ffff:a.b.c.d`.
                 return Ok((wire, (address.ip().to_canonical(), address.port()).into()));
             }
         }
@@ -133,8 +125,6 @@ impl Listener for Port {
     }
 }
 
-/// Set the options of every socket: small frames are sent at once, and the loss of a peer is noticed even on an idle
-/// connection.
 fn configure(stream: TcpStream, unacknowledged_max: Duration) -> Result<Wire> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(&stream, true)?;

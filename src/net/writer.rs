@@ -1,14 +1,12 @@
-//! The writing side of a link, which is the calling end of a connection.
+//! The writing side of a link.
 //!
-//! Callers put their requests into a queue, as frames. One future takes the frames from that queue, and writes them to
-//! the socket. Normally a background task, the *link's task*, polls that future. But a mount makes its requests on the
-//! threads that read from the kernel, and waking another thread to write a request takes longer than the node needs to
-//! answer it. So a caller that has just queued a frame may poll the future itself, and so write the frame on its own
-//! thread ([`Writer::write_now`]).
+//! One future takes the frames from the link's queue, and writes them to the socket. Normally the link's task polls
+//! that future. But a mount makes its requests on the threads that read from the kernel, and waking another thread to
+//! write a request takes longer than the node needs to answer it. So a caller that has just queued a frame may poll the
+//! future itself ([`Writer::write_now`]).
 //!
-//! A future remembers only the waker of its latest poll, and wakes it when the socket has space again, or the queue
-//! gets a frame. That later work is for the link's task, because a caller does not come back to poll again. So before
-//! a caller leaves, it polls with the waker of the link's task.
+//! A future remembers only the waker of its latest poll, and a caller does not come back to poll again. So before a
+//! caller leaves, it polls with the waker of the link's task.
 
 use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
 use parking_lot::Mutex;
@@ -16,14 +14,13 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-/// Lets the link's task and the callers poll the writing future in turn.
 pub(super) struct Writer {
     state: Mutex<WriterState>,
 }
 
 struct WriterState {
-    /// The future that writes the queued frames, and returns why it has ended. Whoever polls it to its end leaves that
-    /// result here, for the link's task. `Gone` after the result was taken, or the writer was closed.
+    /// Returns why it has ended. Whoever polls it to its end leaves that result here, for the link's task. `Gone` after
+    /// the result was taken, or the writer was closed.
     writing: MaybeDone<BoxFuture<'static, String>>,
     /// The waker of the link's task. Until that task has first polled, this is a waker that does nothing. No wake-up is
     /// lost meanwhile, because the task's first poll finds all work that is left.
@@ -36,13 +33,13 @@ impl Writer {
         Writer { state: Mutex::new(state) }
     }
 
-    /// Write frames until the writing ends, and return why it has ended. The link's task calls this.
+    /// Write frames in the link's task until the writing ends, and return why it has ended.
     pub(super) async fn drive(&self) -> String {
         poll_fn(|context| {
             let mut state = self.state.lock();
             state.task.clone_from(context.waker());
             let _ = state.poll(context.waker());
-            // The writing may also have ended during a caller's poll, so the result comes from the stored output.
+            // The writing may also have ended during a caller's poll.
             match Pin::new(&mut state.writing).take_output() {
                 Some(why) => Poll::Ready(why),
                 None => Poll::Pending,
@@ -59,8 +56,8 @@ impl Writer {
             return;
         };
 
-        // The future holds the waker of the link's task, so queuing the frame would wake that task, although this
-        // thread writes the frame. This poll replaces that waker with one that does nothing.
+        // Queuing the frame would wake the link's task, although this thread writes the frame. This poll replaces the
+        // task's waker with one that does nothing.
         let _ = state.poll(Waker::noop());
         queue_frame();
 
@@ -73,14 +70,14 @@ impl Writer {
         }
     }
 
-    /// Drop the writing future, which owns the queue and the writing half of the connection, and so close both.
+    /// The future owns the queue and the writing half of the connection, so this closes both.
     pub(super) fn close(&self) {
         self.state.lock().writing = MaybeDone::Gone;
     }
 }
 
 impl WriterState {
-    /// Write what can be written now. `Ready`: the writing has ended.
+    /// `Ready`: the writing has ended.
     fn poll(&mut self, waker: &Waker) -> Poll<()> {
         match &mut self.writing {
             // Polling `Gone` would panic.

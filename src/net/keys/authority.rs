@@ -1,8 +1,4 @@
-//! The certificate authority (CA) of a cluster: it creates the certificates of nodes and clients, and revokes them.
-//!
-//! The CA is a directory with its certificate `ca.pem`, its private key `ca-key.pem`, and perhaps `revoked.pem`. For
-//! example, [`issue`] generates a private key for a new node, and signs a certificate for it. It writes both to a new
-//! certificate directory, with copies of `ca.pem` and `revoked.pem`. That directory is all that the node needs.
+//! The CA of a cluster: it creates the certificates of nodes and clients, and revokes them.
 //!
 //! If `ca-key.pem` is the key of another CA than `ca.pem`, signing succeeds, but nobody accepts the signature. So a new
 //! certificate or revocation list is verified against `ca.pem` before it is written.
@@ -36,11 +32,9 @@ pub const CERTIFICATE_TIME: Duration = Duration::from_secs(3652 * 24 * 3600);
 /// The directory of a CA, opened to sign something.
 struct Authority {
     directory: PathBuf,
-    /// The parsed `ca.pem`, which checks certificates.
     trust: Arc<Trust>,
-    /// Contents of `revoked.pem`. `None`: nothing was revoked.
+    /// The contents of `revoked.pem`.
     revoked: Option<Vec<u8>>,
-    /// The name and the private key with which the CA signs.
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -54,36 +48,35 @@ impl Authority {
         let key_text = String::from_utf8_lossy(&read(&key_path, Secret::Yes)?).into_owned();
         check_unencrypted(AUTHORITY_KEY, key_text.as_bytes())?;
         let key = KeyPair::from_pem(&key_text).map_err(|why| failed("use", &key_path, &why))?;
-        // The issuer needs the name of the CA. All CAs have the same name, so it need not be read from `ca.pem`.
+        // All CAs have the same name, so it need not be read from `ca.pem`.
         Ok(Authority { directory: directory.into(), trust, revoked, issuer: Issuer::new(authority_params(), key) })
     }
 
-    /// A *ledger*, the record of what is known about certificates, with only the revocations in `revoked.pem`. A
-    /// damaged file is an error: if it counted as empty, the next revocation would replace it with a list that lacks
-    /// the earlier revocations.
+    /// A ledger with only the revocations in `revoked.pem`. A damaged file is an error: if it counted as empty, the
+    /// next revocation would replace it with a list that lacks the earlier revocations.
     fn ledger(&self) -> Result<Ledger> {
         let lists = SignedList::parse_all(self.revoked.as_deref(), &self.trust.authorities);
         let lists = lists.map_err(|why| failed("use the CA in", &self.directory, &why))?;
         Ok(Ledger::new(self.trust.clone(), lists))
     }
 
-    /// What the certificates in this file say about their *holders*, the nodes or clients for which they were made. The
-    /// result is never empty. Fails if this CA has not signed them all.
+    /// The subjects of the certificates in this file. The result is never empty. Fails if this CA has not signed them
+    /// all.
     fn subjects(&self, path: &Path) -> Result<Vec<Subject>> {
         let all = certificates("the file", &read(path, Secret::No)?)?;
-        // A holder's certificate may be followed by those of its issuers, which together form its chain. An issuer's
-        // certificate names no role, so each certificate with a role begins a new chain.
+        // A certificate may be followed by those of its issuers, which name no role. So each certificate with a role
+        // begins a new chain.
         let chains = all.chunk_by(|_, next| Subject::of(next).is_none());
         chains.map(|chain| self.subject(chain)).collect()
     }
 
-    /// The holder of the first certificate in this chain. Fails unless the chain is valid now.
+    /// Fails unless the chain is valid now.
     fn subject(&self, chain: &[CertificateDer]) -> Result<Subject> {
         self.trust.check_file("the certificate", chain)?;
         Subject::of(&chain[0]).ok_or_else(|| KeysError::new("it is neither a node's nor a client's".into()))
     }
 
-    /// A signed list of these revocations, in PEM form.
+    /// Returns the list in PEM form.
     fn sign(&self, revoked: &Revoked) -> Result<String> {
         let now = SystemTime::now();
         let list = CertificateRevocationListParams {
@@ -101,7 +94,6 @@ impl Authority {
     }
 }
 
-/// Create the CA of a new cluster: `ca.pem` and `ca-key.pem`.
 pub fn create_authority(directory: &Path) -> Result<()> {
     let key = generate_key()?;
     let certificate =
@@ -120,12 +112,10 @@ pub fn issue(authority_directory: &Path, directory: &Path, role: Role) -> Result
     create(authority_directory, directory, subject_params(role, role.name(), None)?)
 }
 
-/// Like [`issue`], for a client with a scoped certificate, which allows only what `limit` says.
 pub fn issue_scoped(authority_directory: &Path, directory: &Path, limit: &Limit) -> Result<()> {
     create(authority_directory, directory, subject_params(Role::Client, SCOPED_NAME, Some(limit))?)
 }
 
-/// Create a private key and a certificate with these parameters, and write the files of a certificate directory.
 fn create(authority_directory: &Path, directory: &Path, params: CertificateParams) -> Result<()> {
     let authority = Authority::open(authority_directory)?;
     let key = generate_key()?;
@@ -138,7 +128,7 @@ fn create(authority_directory: &Path, directory: &Path, params: CertificateParam
         revoked: authority.revoked,
     };
 
-    // Before the files are written, load them as their user will. That fails if `ca-key.pem` does not match `ca.pem`.
+    // This fails if `ca-key.pem` does not match `ca.pem`.
     Keys::new(directory, &texts)
         .map_err(|why| failed("create a certificate with the CA in", authority_directory, &why))?;
 
@@ -177,8 +167,7 @@ pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], ledger: &L
     let _lock = durable::lock(authority_directory).map_err(|why| failed("use", authority_directory, &why))?;
     let authority = Authority::open(authority_directory)?;
 
-    // Begin with the new revocations, and add the earlier ones. `extend` overwrites the date of a serial number that is
-    // present already, so a certificate that was revoked before keeps its earlier date.
+    // `extend` overwrites dates, so a certificate that was revoked before keeps its earlier date.
     let mut revoked: Revoked = serials.iter().map(|serial| (serial.clone(), UnixTime::now())).collect();
     for list in ledger.lists.iter().chain(&authority.ledger()?.lists) {
         // The caller's ledger may also have lists of CAs that are not in this `ca.pem`.
@@ -193,7 +182,6 @@ pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], ledger: &L
         return bad(format!("cannot revoke more certificates: {} is full. Replace the CA", path.display()));
     }
 
-    // Before the list is written, verify its signature. That fails if `ca-key.pem` does not match `ca.pem`.
     SignedList::parse_all(Some(text.as_bytes()), &authority.trust.authorities).map_err(|_| {
         failed("revoke certificates with", authority_directory, &"ca-key.pem does not belong to ca.pem")
     })?;
@@ -207,18 +195,14 @@ pub fn ledger_of(authority_directory: &Path) -> Result<Ledger> {
 }
 
 /// The entry of the ledger that gives a name to the first certificate in this file.
-///
-/// `is_tracked` says that the nodes have recorded all uses of this certificate since it was created. Only then does a
-/// ledger without a use prove that the certificate is unused.
 pub fn invitation_entry(name: &str, certificate: &Path, is_tracked: bool) -> Result<Entry> {
     let chain = certificates(&certificate.display().to_string(), &read(certificate, Secret::No)?)?;
     Ok(Entry::Invitation(Invitation { name: name.into(), certificate: chain[0].to_vec(), is_tracked }))
 }
 
-/// What a certificate allows.
 pub struct Issued {
     pub role: Role,
-    /// The scope of a scoped certificate. `None`: the certificate allows everything.
+    /// `None`: the certificate is not scoped.
     pub limit: Option<Arc<Limit>>,
     pub is_revoked: bool,
 }
@@ -232,17 +216,15 @@ pub fn issued(authority_directory: &Path, certificate: &Path) -> Result<Issued> 
     Ok(Issued { role: subject.role, limit: subject.limit, is_revoked })
 }
 
-/// Generate a key pair on the curve P-256.
-///
-/// Decision: not the stronger P-384, which the library rcgen prefers. The library ring computes its signatures so
-/// slowly that handshakes time out on busy nodes. This key only signs. Recorded traffic is protected by the key
-/// exchange, for which rustls chooses its own algorithm.
+/// Decision: P-256, and not the stronger P-384, which the library rcgen prefers. The library ring computes its
+/// signatures so slowly that handshakes time out on busy nodes. This key only signs. Recorded traffic is protected by
+/// the key exchange, for which rustls chooses its own algorithm.
 fn generate_key() -> Result<KeyPair> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
         .map_err(|why| KeysError::new(format!("cannot generate a key: {why}")))
 }
 
-/// The parameters of a CA's certificate. All CAs have the same name; their keys tell them apart.
+/// All CAs have the same name; their keys tell them apart.
 fn authority_params() -> CertificateParams {
     let mut params = base_params("keelfs cluster authority", CERTIFICATE_TIME * 3);
     // The constraint 0 forbids intermediate CAs.
@@ -251,8 +233,6 @@ fn authority_params() -> CertificateParams {
     params
 }
 
-/// The parameters of the certificate of a node or a client. The certificate states its role by `dns_name`, such as
-/// `node.keelfs`. A scoped certificate has a special name instead, and its `limit` as a URI.
 fn subject_params(role: Role, dns_name: &str, limit: Option<&Limit>) -> Result<CertificateParams> {
     let mut params = base_params(&format!("keelfs {role}"), CERTIFICATE_TIME);
     let ascii = |text: &str| text.try_into().map_err(|why| KeysError::new(format!("cannot name a {role}: {why}")));
@@ -270,7 +250,6 @@ fn subject_params(role: Role, dns_name: &str, limit: Option<&Limit>) -> Result<C
     Ok(params)
 }
 
-/// The parameters that all certificates have: a name, and for how much time from now they are valid.
 fn base_params(name: &str, time: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -281,7 +260,6 @@ fn base_params(name: &str, time: Duration) -> CertificateParams {
     params
 }
 
-/// One entry of a revocation list.
 fn revocation_params(serial: &[u8], since: UnixTime) -> RevokedCertParams {
     RevokedCertParams {
         serial_number: SerialNumber::from_slice(serial),

@@ -1,11 +1,10 @@
-//! What a certificate says about its *holder*, the node or client that uses it.
+//! What a certificate says about its *subject*, the node or client that uses it.
 //!
-//! The holder's [`Role`] is a DNS name in the certificate: `node.keelfs` or `client.keelfs`. A scoped certificate has
-//! the name `limited.keelfs` instead. Its scope, the [`Limit`], is a URI in the certificate, so that other programs can
-//! show it. For example, `keelfs:read:/team-a` lets a client read the directory `/team-a`, and nothing else.
+//! The subject's [`Role`] is a DNS name in the certificate. A scoped certificate has the name `limited.keelfs` instead.
+//! Its [`Limit`] is a URI in the certificate, such as `keelfs:read:/team-a`, so that other programs can show it.
 //!
 //! Decision: a scoped certificate does not also have the name `client.keelfs`. Nodes of earlier releases know nothing
-//! of limits, and would give its holder the whole tree. Without a name that they know, they refuse the certificate.
+//! of limits, and would give its subject the whole tree. Without a name that they know, they refuse the certificate.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -13,7 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 use webpki::EndEntityCert;
 
-/// What the holder of a certificate may do.
+/// What the subject of a certificate may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Accept connections and take part in Raft.
@@ -23,7 +22,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// The role in a certificate. It is a DNS name, so that the TLS library can verify it like any server name.
+    /// A DNS name, so that the TLS library can verify it like any server name.
     pub(super) fn name(self) -> &'static str {
         match self {
             Role::Node => "node.keelfs",
@@ -31,7 +30,6 @@ impl Role {
         }
     }
 
-    /// The [name](Self::name) of the role, as the type that the TLS library takes.
     pub(crate) fn server_name(self) -> ServerName<'static> {
         ServerName::try_from(self.name()).expect("a DNS name")
     }
@@ -46,35 +44,31 @@ impl fmt::Display for Role {
     }
 }
 
-/// The scope of a scoped certificate: what its client may use.
+/// What the client of a scoped certificate may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// The client sees this directory as the whole tree. Begins with `/`.
     pub path: Vec<u8>,
-    /// The client can change nothing.
     pub read_only: bool,
 }
 
-/// The DNS name in a scoped certificate, in place of a role.
 pub(super) const SCOPED_NAME: &str = "limited.keelfs";
-/// How the URI of a limit begins, for a client that may only read, and for one that may also write.
 const READ: &str = "keelfs:read:";
 const WRITE: &str = "keelfs:write:";
 
 impl Limit {
-    /// The limit as a URI. All bytes of the path but letters, digits and a few signs are percent-encoded.
     pub(super) fn to_uri(&self) -> String {
         const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
         let path = percent_encode(&self.path, ENCODED);
         format!("{}{path}", if self.read_only { READ } else { WRITE })
     }
 
-    /// Parse the URI of a limit. `None`: this release does not know its form.
+    /// `None`: this release does not know the form of the URI.
     fn from_uri(uri: &str) -> Option<Limit> {
         let read_only = uri.starts_with(READ);
         let encoded = uri.strip_prefix(if read_only { READ } else { WRITE })?;
 
-        // Each `%` must be followed by two hex digits. The decoder does not check that, and would keep a stray `%`.
+        // The decoder would keep a stray `%`.
         let mut after_percent_signs = encoded.split('%').skip(1);
         if !after_percent_signs.all(begins_with_two_hex_digits) {
             return None;
@@ -88,23 +82,21 @@ fn begins_with_two_hex_digits(text: &str) -> bool {
     text.get(..2).is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// The serial number of a certificate, as the bytes that the certificate contains. In general, such a number is unique
-/// only among the certificates of one CA. But in the certificates that keelfs makes, it is a hash of the certificate's
-/// key, so it is unique across CAs too.
+/// The serial number of a certificate. In the certificates that keelfs makes, it is a hash of the certificate's key, so
+/// it is unique across CAs too.
 pub type Serial = Vec<u8>;
 
-/// The holder of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     pub role: Role,
-    /// What a scoped certificate allows. `None`: the holder may use everything.
+    /// `None`: the certificate is not scoped.
     pub limit: Option<Arc<Limit>>,
     pub serial: Serial,
 }
 
 impl Subject {
-    /// Read the holder from a certificate, without checking its signature. `None`: the certificate cannot be parsed,
-    /// names no role, or has a limit that this release does not know.
+    /// Does not check the signature. `None`: the certificate cannot be parsed, names no role, or has a limit that this
+    /// release does not know.
     pub(super) fn of(certificate: &CertificateDer) -> Option<Subject> {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
         let is_named = |name: &ServerName| certificate.verify_is_valid_for_subject_name(name).is_ok();
@@ -122,7 +114,6 @@ impl Subject {
     /// A short form of the serial number, by which a server tells the certificates of its callers apart: the last 8
     /// bytes, read as little-endian.
     pub(crate) fn id(&self) -> u64 {
-        // In little-endian order, the last byte is the highest.
         let highest_byte_first = self.serial.iter().rev().take(8);
         highest_byte_first.fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }

@@ -1,8 +1,6 @@
 //! Reads and writes the files of a certificate directory, which the [parent module](super) lists.
 //!
-//! People copy these files between machines. So reading tolerates what editors add, such as carriage returns, and each
-//! error names the file. A private key is refused if other users have access to it, and an existing certificate or
-//! private key is never overwritten.
+//! People copy these files between machines. So reading tolerates what editors add, and each error names the file.
 
 use crate::tls_error::{DateError, describe};
 use keelfs_base::durable;
@@ -14,18 +12,13 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// The certificates of the trusted CAs.
 pub(super) const AUTHORITY: &str = "ca.pem";
-/// The private key of the CA. Only the CA's own directory has it.
 pub(super) const AUTHORITY_KEY: &str = "ca-key.pem";
-/// The certificate of a node or a client.
 pub(super) const CERTIFICATE: &str = "cert.pem";
-/// The private key of that certificate.
 pub(super) const KEY: &str = "key.pem";
-/// The list of the certificates that the CA has revoked.
 pub(super) const REVOKED: &str = "revoked.pem";
 
-/// At most this many bytes of each file are read. The rest of a longer file is ignored.
+/// The rest of a longer file is ignored.
 pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -47,12 +40,10 @@ impl KeysError {
         KeysError { message: describe(error), date_error: DateError::of(error) }
     }
 
-    /// The same error with `what` before its message.
     pub(super) fn prefixed(self, what: String) -> KeysError {
         KeysError { message: format!("{what}: {}", self.message), ..self }
     }
 
-    /// Why the certificate was refused, if it was refused only for its dates.
     pub fn date_error(&self) -> Option<DateError> {
         self.date_error
     }
@@ -60,17 +51,14 @@ impl KeysError {
 
 pub(super) type Result<T> = std::result::Result<T, KeysError>;
 
-/// Fail with this message.
 pub(super) fn bad<T>(what: String) -> Result<T> {
     Err(KeysError::new(what))
 }
 
-/// The error "cannot `what` `path`: `why`".
 pub(super) fn failed(what: &str, path: &Path, why: &dyn fmt::Display) -> KeysError {
     KeysError::new(format!("cannot {what} {}: {why}", path.display()))
 }
 
-/// The contents of the files of a certificate directory.
 pub(super) struct KeyTexts {
     pub(super) authority: Vec<u8>,
     pub(super) certificate: Vec<u8>,
@@ -89,11 +77,10 @@ impl KeyTexts {
     }
 }
 
-/// The contents of `revoked.pem`. `None`: there is none, so nothing was revoked.
+/// `None`: there is no `revoked.pem`, so nothing was revoked.
 pub(super) fn read_revoked(directory: &Path) -> Result<Option<Vec<u8>>> {
     let path = directory.join(REVOKED);
-    // `symlink_metadata` does not follow links. So a dangling link is an error, and does not pass for "nothing
-    // revoked".
+    // A dangling link must be an error, and not pass for "nothing revoked".
     match path.symlink_metadata() {
         Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
         _ => read(&path, Secret::No).map(Some),
@@ -107,7 +94,6 @@ pub(super) enum Secret {
     No,
 }
 
-/// The text of a file, without what editors add (see [`normalized`]).
 pub(super) fn read(path: &Path, secret: Secret) -> Result<Vec<u8>> {
     let file = File::open(path).map_err(|why| failed("read", path, &why))?;
     if secret == Secret::Yes {
@@ -118,8 +104,7 @@ pub(super) fn read(path: &Path, secret: Secret) -> Result<Vec<u8>> {
     Ok(normalized(&text).into_bytes())
 }
 
-/// An error if the private key in `text` is encrypted. Both PEM forms of an encrypted key that OpenSSL writes contain
-/// the word `ENCRYPTED`.
+/// Both PEM forms of an encrypted key that OpenSSL writes contain the word `ENCRYPTED`.
 pub(super) fn check_unencrypted(file: &str, text: &[u8]) -> Result<()> {
     let mut words = text.split(|byte| matches!(byte, b' ' | b',' | b'\n'));
     if words.any(|word| word == b"ENCRYPTED") {
@@ -132,7 +117,7 @@ pub(super) fn check_unencrypted(file: &str, text: &[u8]) -> Result<()> {
     }
 }
 
-/// Parse a file that must hold at least one certificate.
+/// The result is never empty.
 pub(super) fn certificates(file: &str, text: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
     let found: std::result::Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
     match found {
@@ -145,7 +130,6 @@ pub(super) fn certificates(file: &str, text: &[u8]) -> Result<Vec<CertificateDer
 /// The text of a file in UTF-8, without the byte order marks, carriage returns, blank lines and indentation that
 /// editors and copying add.
 fn normalized(file: &[u8]) -> String {
-    // A byte order mark reveals UTF-16.
     let text = match file {
         [0xff, 0xfe, ..] => decode_utf16(file, u16::from_le_bytes),
         [0xfe, 0xff, ..] => decode_utf16(file, u16::from_be_bytes),
@@ -157,14 +141,13 @@ fn normalized(file: &[u8]) -> String {
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
-/// Decode UTF-16, with `from_bytes` for the byte order. Invalid characters are replaced.
 fn decode_utf16(file: &[u8], from_bytes: fn([u8; 2]) -> u16) -> String {
     let (pairs, _) = file.as_chunks();
     let units = pairs.iter().copied().map(from_bytes);
     char::decode_utf16(units).map(|decoded| decoded.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
 }
 
-/// An error if other users have access to this file. A private key proves nothing if they could have read it.
+/// A private key proves nothing if other users could have read it.
 fn check_private(file: &File, path: &Path) -> Result<()> {
     let mode = file.metadata().map_err(|why| failed("read", path, &why))?.permissions().mode() & 0o7777;
     let access_of_group_and_others = mode & 0o077;
@@ -178,7 +161,6 @@ fn check_private(file: &File, path: &Path) -> Result<()> {
     ))
 }
 
-/// A file for [`write_new`].
 pub(super) struct NewFile {
     pub(super) name: &'static str,
     pub(super) text: Vec<u8>,
@@ -201,13 +183,11 @@ pub(super) fn write_new(directory: &Path, files: &[NewFile]) -> Result<()> {
         write_durably(path, file).map_err(|why| failed("write", path, &why))?;
     }
 
-    // Make the directory's own name durable, by a sync of its parent. An error is ignored: if the directory existed
-    // already, this user may have no access to the parent.
+    // An error is ignored: if the directory existed already, this user may have no access to the parent.
     let _ = durable::sync_name(directory);
     Ok(())
 }
 
-/// Create one file, and sync its content and its name.
 fn write_durably(path: &Path, new: &NewFile) -> std::io::Result<()> {
     let mode = if new.secret == Secret::Yes { 0o600 } else { 0o644 };
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
@@ -217,8 +197,7 @@ fn write_durably(path: &Path, new: &NewFile) -> std::io::Result<()> {
     durable::sync_name(path)
 }
 
-/// Write a file that holds no secret, such as `revoked.pem`, in place of an older one if there is one. Even after an
-/// error, the file is never half written: it has the old content or the new one.
+/// For a file that holds no secret. Even after an error, the file has the old content or the new one.
 pub(super) fn replace(path: &Path, text: &str) -> Result<()> {
     let mode_before_umask = 0o666;
     durable::replace(path, text.as_bytes(), mode_before_umask).map_err(|why| failed("write", path, &why))

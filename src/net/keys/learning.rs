@@ -1,15 +1,4 @@
-//! How a process adds to its ledger, and saves it.
-//!
-//! The [`Ledger`] is the cluster's record of which certificates were invited, used and revoked. Each such fact is an
-//! [`Entry`]; it has nothing to do with the Raft log. A process has a copy of the ledger in its [`Keys`], and *learns*
-//! further entries, for example from other machines.
-//!
-//! A revocation also ends connections that exist already. For example, a node gets the revocation of a connected
-//! mount's certificate. [`Keys::learn`] adds it to the ledger, and wakes all connections. Each connection checks the
-//! certificate of its other end again, and the mount's connection closes.
-//!
-//! A node saves the whole ledger in its data directory. Other processes save only the revocations, in their certificate
-//! directory. A save is skipped if the *digest*, a hash of the part to be saved, equals the digest of what is on disk.
+//! How a process adds to its [`Ledger`], and saves it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +9,7 @@ use super::ledger::{BadEntry, Entry, Ledger, LedgerPart};
 use super::store::{self, LedgerFile};
 
 impl Keys {
-    /// The ledger as it is now. The returned value does not see later entries.
+    /// The returned value does not see later entries.
     pub fn ledger(&self) -> Arc<Ledger> {
         self.loaded.borrow().ledger.clone()
     }
@@ -29,8 +18,7 @@ impl Keys {
     pub fn learn(&self, entry: Entry) -> std::result::Result<(), BadEntry> {
         let is_revocation = matches!(entry, Entry::Revocations(_));
         let mut is_new = Ok(false);
-        // `loaded` is a watch channel, to which the connections subscribe. The closure's change to the ledger always
-        // takes effect; its result only decides whether the connections are woken.
+        // The closure's change always takes effect; its result only decides whether the connections are woken.
         self.loaded.send_if_modified(|loaded| {
             is_new = Arc::make_mut(&mut loaded.ledger).add(entry);
             // Only a new revocation can end a connection.
@@ -39,8 +27,7 @@ impl Keys {
         is_new.map(drop)
     }
 
-    /// Add the entries of another ledger to the ledger in memory. Bad entries are left out: for example, the other
-    /// machine may trust other CAs.
+    /// Bad entries are left out: for example, the other machine may trust other CAs.
     pub(crate) fn merge_into_ledger(&self, entries: Vec<Entry>) {
         for entry in entries {
             let _ = self.learn(entry);
@@ -51,8 +38,7 @@ impl Keys {
     /// ledger there. The caller has locked that directory. Fails if the ledger revokes the node's own certificate.
     pub fn keep_ledger_in(&self, data: &Path) -> Result<()> {
         self.merge_into_ledger(store::read(data)?);
-        // The file in `data` may lack entries that are in memory. With the digest 0, that of an empty ledger, the next
-        // save writes all entries.
+        // The file in `data` may lack entries that are in memory. With the digest 0, the next save writes all entries.
         *self.ledger_file.lock() = LedgerFile { directory: data.into(), part: LedgerPart::All, saved_digest: 0 };
         self.check_not_revoked()
     }
@@ -68,7 +54,7 @@ impl Keys {
         saved.unwrap_or_else(|why| bad(format!("cannot save the ledger: {why}")))
     }
 
-    /// Write the ledger to its file. Blocks until the file is durable.
+    /// Blocks until the file is durable.
     fn write_ledger(&self, file: &LedgerFile) -> Result<()> {
         // Two saves may run at once. Each reads the ledger under this lock, so an older ledger never replaces a newer
         // one.

@@ -1,19 +1,14 @@
-//! The ledger: what a cluster knows about its certificates. It says which were invited, used and revoked.
+//! The *ledger*: what a cluster knows about its certificates. It says which were invited, used and revoked.
 //!
-//! For example, `keelfs invite` creates a certificate for a laptop, and adds an [`Invitation`] that gives the
-//! certificate a name. When the laptop works with a node, that node adds an [`Entry::Use`]. If the laptop is stolen,
-//! the operator revokes the certificate by its name, which adds a signed list with its serial number.
+//! Each machine has a copy of the ledger. The ledger is a set that only grows, so the copies merge in any order. The
+//! one exception: when a machine no longer trusts a CA, it drops the revocations and the invitations of that CA.
 //!
-//! Each machine has a copy of the ledger. The ledger is a set that only grows, so the copies merge in any order.
 //! Decision: the ledger is not in the Raft log. A node needs it before its first connection, and a stolen certificate
 //! must be refused also while there is no majority.
 //!
 //! A revocation counts only with the signature of a trusted CA. So the thief of a node, who lacks the CA's key, cannot
 //! lock the other machines out. In an invitation, the CA has signed the certificate, but not the name. The record of a
 //! use has no signature.
-//!
-//! There is one exception to the growth: when a machine no longer trusts a CA, it drops the revocations and the
-//! invitations of that CA.
 
 use super::certificate::{Serial, Subject};
 use super::revoked::SignedList;
@@ -37,11 +32,12 @@ pub enum Entry {
     /// A certificate revocation list, in DER.
     Revocations(Vec<u8>),
     Invitation(Invitation),
-    /// The certificate was used. A node records two kinds of uses:
+    /// The certificate was used. Nodes record that, so that the operator can revoke the unused certificates. There are
+    /// two kinds of uses:
     ///
-    /// * A caller has sent it a request with the certificate. Then `node` is empty.
-    /// * The node itself runs with the certificate. Then `node` is its address, by which the operator can name the
-    ///   certificate in a revocation.
+    /// * A caller has sent a request with the certificate. Then `node` is empty.
+    /// * A node runs with the certificate. Then `node` is its address, by which the operator can name the certificate
+    ///   in a revocation.
     Use {
         serial: Serial,
         node: String,
@@ -59,16 +55,13 @@ pub struct Invitation {
     pub is_tracked: bool,
 }
 
-/// An invitation, and what its certificate says.
 #[derive(Clone, Debug)]
 pub struct Invited {
     pub invitation: Invitation,
-    /// The role, the scope and the serial number in the certificate.
     pub subject: Subject,
     pub expires: SystemTime,
 }
 
-/// A part of the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "Scope")]
 pub enum LedgerPart {
@@ -77,7 +70,6 @@ pub enum LedgerPart {
     All,
 }
 
-/// Why the ledger does not take an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadEntry {
     #[error("no CA in ca.pem has signed it")]
@@ -88,19 +80,16 @@ pub enum BadEntry {
     Full,
 }
 
-/// One machine's copy of the ledger, in memory.
 #[derive(Clone)]
 pub struct Ledger {
     /// The CAs whose signatures count.
     pub(super) trust: Arc<Trust>,
-    /// The revocation lists. A list is left out if another list of the same CA has all its revocations.
+    /// A list is left out if another list of the same CA has all its revocations.
     pub(super) lists: Vec<SignedList>,
     invited: BTreeMap<Serial, Invited>,
-    /// The size of `invited`, for its limit.
     invited_bytes: usize,
-    /// The fields of each [`Entry::Use`]: the certificate, and the address of a node or an empty text.
+    /// The fields of each [`Entry::Use`].
     uses: BTreeSet<(Serial, String)>,
-    /// The size of `uses`, for its limit.
     uses_bytes: usize,
 }
 
@@ -120,7 +109,7 @@ impl Ledger {
         ledger
     }
 
-    /// Add an entry. Returns whether it is new.
+    /// Returns whether the entry is new.
     pub fn add(&mut self, entry: Entry) -> Result<bool, BadEntry> {
         match entry {
             // A known list needs no second check of its signature.
@@ -134,7 +123,6 @@ impl Ledger {
         }
     }
 
-    /// Add a list, and drop the lists that it contains. False if a known list contains it already.
     fn add_list(&mut self, new: SignedList) -> bool {
         if self.lists.iter().any(|list| list.contains(&new)) {
             return false;
@@ -144,8 +132,6 @@ impl Ledger {
         true
     }
 
-    /// Add an invitation, and return whether it is new.
-    ///
     /// The name is not signed, so a thief could send a second invitation for the stolen certificate, with another name.
     /// If that replaced the first invitation, a revocation by the original name would miss the certificate. So a
     /// certificate keeps the name of its first invitation.
@@ -166,7 +152,6 @@ impl Ledger {
         Ok(true)
     }
 
-    /// Add the record of a use, and return whether it is new.
     fn add_use(&mut self, serial: Serial, node: String) -> Result<bool, BadEntry> {
         if self.uses_of(&serial).any(|known| known == node) {
             return Ok(false);
@@ -175,7 +160,6 @@ impl Ledger {
         Ok(self.uses.insert((serial, node)))
     }
 
-    /// The entries of this part of the ledger.
     pub fn entries(&self, part: LedgerPart) -> Vec<Entry> {
         let mut entries: Vec<_> = self.lists.iter().map(|list| Entry::Revocations(list.der.clone())).collect();
         if part == LedgerPart::All {
@@ -190,12 +174,10 @@ impl Ledger {
         self.lists.iter().map(|list| list.der.len()).sum::<usize>() + self.invited_bytes + self.uses_bytes
     }
 
-    /// A hash of this part of the ledger. Two machines compare their digests to find out whether they need to exchange
-    /// entries, so ledgers that know the same facts must have the same digest. The same revocations may have arrived in
-    /// different lists, so the digest covers each revocation, and not the lists.
+    /// The *digest*: a hash of this part of the ledger. Ledgers that know the same facts must have the same digest. The
+    /// same revocations may have arrived in different lists, so the digest covers each revocation, and not the lists.
     pub(crate) fn digest(&self, part: LedgerPart) -> u64 {
-        // The hashes of the facts are combined by XOR, so their order does not matter. The set removes duplicates,
-        // which would cancel out.
+        // XOR ignores the order of the facts. The set removes duplicates, which would cancel out.
         let hash = |kind: &[u8], serial: &[u8], detail: &[u8]| xxh3_64(&[kind, serial, detail].concat());
         let mut facts = BTreeSet::new();
         for list in &self.lists {
@@ -245,10 +227,7 @@ impl Ledger {
     }
 }
 
-/// The size of the invitations or the uses after one more entry. An error if the entry exceeds a limit.
-///
-/// For an invitation, `name` is its name and `data` its certificate. For a use, `name` is the address of the node, if
-/// any, and `data` the serial number.
+/// The size of the invitations or the uses after one more entry.
 fn size_with_entry(bytes_before: usize, name: &str, data: &[u8]) -> Result<usize, BadEntry> {
     let bytes = bytes_before + name.len() + data.len();
     if name.len() > NAME_BYTES_MAX {

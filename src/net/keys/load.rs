@@ -1,9 +1,5 @@
 //! How a certificate directory becomes [`Keys`]: its files are parsed and checked, and TLS is configured with them.
 //!
-//! The keys of a process are its certificate, its private key, the CAs that it trusts, and its copy of the [`Ledger`],
-//! the cluster's record of certificates. The ledger starts with the revocations in two files of the directory. The file
-//! `revoked.pem` comes from the CA. The file `ledger` has the revocations that this machine has learned from the nodes.
-//!
 //! A process checks its own certificate as other processes would. So an expired certificate, for example, fails the
 //! start, instead of every later handshake.
 
@@ -38,9 +34,7 @@ impl Keys {
         Ok(keys)
     }
 
-    /// Like [`load`](Self::load), but succeeds even if the certificate in the directory is revoked. A running process
-    /// needs that when it reads the directory again ([`Keys::reload`]), because the other revocations in the directory
-    /// must still take effect.
+    /// Like [`load`](Self::load), but succeeds even if the certificate is revoked, for [`Keys::reload`].
     pub(super) fn read(directory: &Path) -> Result<Keys> {
         let texts = KeyTexts::read(directory)?;
         let absolute = std::path::absolute(directory).map_err(|why| failed("read", directory, &why))?;
@@ -48,13 +42,11 @@ impl Keys {
             .map_err(|why| why.prefixed(format!("cannot use the certificate in {}", directory.display())))?;
 
         keys.merge_into_ledger(store::read(directory)?);
-        // All revocations in the ledger have just been read from the disk, so they need no save. A save is skipped as
-        // long as their *digest*, a hash, equals `saved_digest`.
+        // All revocations in the ledger have just been read from the disk, so they need no save.
         keys.ledger_file.lock().saved_digest = keys.ledger().digest(LedgerPart::Revocations);
         Ok(keys)
     }
 
-    /// Parse and check the contents of the files of a certificate directory.
     pub(super) fn new(directory: &Path, texts: &KeyTexts) -> Result<Keys> {
         let trust = Trust::parse(&texts.authority)?;
         let chain = certificates(CERTIFICATE, &texts.certificate)?;
@@ -81,7 +73,6 @@ impl Keys {
             server_config: Arc::new(server.map_err(mismatch)?),
         };
 
-        // The digest 0 is that of an empty ledger: nothing has been saved yet.
         let ledger_file = LedgerFile { directory: directory.into(), part: LedgerPart::Revocations, saved_digest: 0 };
         Ok(Keys {
             directory: directory.into(),
@@ -91,7 +82,6 @@ impl Keys {
         })
     }
 
-    /// An error if the ledger revokes this process's own certificate. [`NEW_KEYS`] tells the user how to get a new one.
     pub(super) fn check_not_revoked(&self) -> Result<()> {
         if self.ledger().is_revoked(&self.serial()) {
             return Err(failed("use the certificate in", &self.directory, &format!("it was revoked: {NEW_KEYS}")));
@@ -100,7 +90,6 @@ impl Keys {
     }
 }
 
-/// For outgoing connections: TLS 1.3, with a client certificate; the server must be a node of the same CA.
 /// TLS sessions are not resumed, so each connection proves both ends again.
 fn client_config(
     provider: Arc<CryptoProvider>,
@@ -116,7 +105,6 @@ fn client_config(
     Ok(config)
 }
 
-/// For incoming connections: TLS 1.3; the caller must present a certificate of the same CA.
 fn server_config(
     provider: Arc<CryptoProvider>,
     verifier: Arc<dyn ClientCertVerifier>,
@@ -130,8 +118,7 @@ fn server_config(
     Ok(config)
 }
 
-/// Check that other processes will still accept the certificate in this directory when `time` has passed. `Err`: why
-/// not.
+/// Check that other processes will still accept the certificate in this directory when `time` has passed.
 pub fn valid_for(directory: &Path, time: Duration) -> Result<()> {
     let texts = KeyTexts::read(directory)?;
     let chain = certificates(CERTIFICATE, &texts.certificate)?;

@@ -1,9 +1,8 @@
 //! Certificates: how a process proves that it belongs to a cluster, and in which role.
 //!
-//! Each cluster has its own certificate authority (CA), and every certificate that the CA has signed belongs to this
-//! cluster, until the CA revokes it. A certificate names a [`Role`], node or client. A scoped certificate also names a
-//! [`Limit`]: its directory, and whether it may only read. A certificate names no address, because nodes move, and no
-//! node id, because the cluster assigns that later.
+//! Each cluster has its own CA, and every certificate that the CA has signed belongs to this cluster, until the CA
+//! revokes it. A certificate names a [`Role`], and a scoped certificate also a [`Limit`]. It names no address, because
+//! nodes move, and no node id, because the cluster assigns that later.
 //!
 //! A process loads its [`Keys`] from a certificate directory with these files:
 //!
@@ -15,10 +14,6 @@
 //! ledger       more revocations, which this machine has learned from the nodes; missing: none
 //! ca-key.pem   private key of the CA, in a directory of its own; signs new certificates, and no node needs it
 //! ```
-//!
-//! `load` reads that directory, and [`Keys::reload`] reads it again. `learning` adds to the [`Ledger`], in which
-//! revocations accumulate. `peer` watches the certificate of the other end of a connection, and `summary` describes the
-//! keys for monitoring.
 //!
 //! Deliberately absent: a revocation service that each connection asks, because each connection would depend on it.
 
@@ -64,12 +59,9 @@ pub const EXPIRY_WARNING: Duration = Duration::from_secs(60 * 24 * 3600);
 /// The certificate, the private key and the trusted CAs of a process. Clones share them, also after a reload.
 #[derive(Clone)]
 pub struct Keys {
-    /// The certificate directory from which they were read.
     directory: Arc<Path>,
-    /// The current certificate, CAs and ledger. Connections subscribe to this channel, and are notified of each reload
-    /// and of new revocations.
+    /// Connections subscribe to this channel, and are notified of each reload and of new revocations.
     loaded: watch::Sender<LoadedKeys>,
-    /// Where the ledger is saved.
     ledger_file: Arc<Mutex<LedgerFile>>,
     /// Held while the ledger is written.
     saving: Arc<Mutex<()>>,
@@ -78,9 +70,7 @@ pub struct Keys {
 /// The part of [`Keys`] that a reload replaces.
 #[derive(Clone)]
 struct LoadedKeys {
-    /// What the certificate of this process says about it.
     subject: Subject,
-    /// The last second in which that certificate is valid.
     expires: SystemTime,
     ledger: Arc<Ledger>,
     /// The last reload has found unusable files, so the other fields still come from the previous files.
@@ -100,12 +90,11 @@ impl Keys {
         self.loaded.borrow().subject.role
     }
 
-    /// What this process may use, if its certificate is scoped. `None`: everything.
+    /// `None`: the certificate is not scoped.
     pub fn limit(&self) -> Option<Arc<Limit>> {
         self.loaded.borrow().subject.limit.clone()
     }
 
-    /// The serial number of this process's certificate.
     pub fn serial(&self) -> Serial {
         self.loaded.borrow().subject.serial.clone()
     }
@@ -150,8 +139,7 @@ impl Keys {
             ));
         }
 
-        // Copy the entries of the old ledger into the new keys, and then switch to these. Both steps happen under the
-        // channel's lock, so that no entry that arrives in between is lost.
+        // Both steps happen under the channel's lock, so that no entry that arrives in between is lost.
         self.loaded.send_modify(|loaded| {
             reread.merge_into_ledger(loaded.ledger.entries(LedgerPart::All));
             *loaded = reread.loaded.borrow().clone();
@@ -183,15 +171,15 @@ pub async fn reload(keys: Option<Keys>) {
     reload_or_explain(keys).await;
 }
 
-/// Like [`reload`], but also returns the error that was logged. `None`: there was no error.
+/// Like [`reload`], but also returns the error that was logged.
 pub async fn reload_or_explain(keys: Option<Keys>) -> Option<String> {
     let Some(keys) = keys else {
         tracing::info!("received SIGHUP: this process has no certificate to reload");
         return None;
     };
     let directory = keys.directory.clone();
-    // Read the files on a separate thread. A mount's certificate directory may be inside the tree that the mount itself
-    // serves, and the runtime's threads must then stay free to answer these reads.
+    // A mount's certificate directory may be inside the tree that the mount itself serves, so the runtime's threads
+    // must stay free to answer these reads.
     let why = match tokio::task::spawn_blocking(move || keys.reload()).await {
         Ok(Ok(())) => {
             tracing::info!("reloaded the certificate in {}: new connections use it", directory.display());

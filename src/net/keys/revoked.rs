@@ -1,12 +1,11 @@
 //! `revoked.pem`: the certificates that a CA has revoked.
 //!
-//! The file holds a certificate revocation list (RFC 5280), or several lists of different CAs, just as `ca.pem` may
-//! hold several CAs. A list contains the serial numbers of the revoked certificates, and the signature of its CA. The
-//! signature is checked once, when the list is read.
+//! The file holds a certificate revocation list (RFC 5280), or several lists of different CAs. The signature of a list
+//! is checked once, when the list is read.
 //!
-//! Deliberately absent: the revocation check of rustls, the TLS library. That check finds the list of a CA by the CA's
-//! name, and all our CAs have the same name. While `ca.pem` holds two CAs, the check would take the list of one for
-//! that of the other, and refuse all certificates of that other CA.
+//! Deliberately absent: the revocation check of rustls. That check finds the list of a CA by the CA's name, and all our
+//! CAs have the same name. While `ca.pem` holds two CAs, the check would take the list of one for that of the other,
+//! and refuse all certificates of that other CA.
 //!
 //! Lists do not expire. A machine that gets no new list for a long time keeps working with the old one.
 
@@ -24,21 +23,17 @@ pub(super) type Revoked = BTreeMap<Serial, UnixTime>;
 /// A revocation list whose signature was checked.
 #[derive(Clone, Debug)]
 pub(super) struct SignedList {
-    /// The list as it was signed, in the binary encoding DER.
     pub(super) der: Vec<u8>,
-    /// The certificate of the CA that has signed the list.
     pub(super) signer: CertificateDer<'static>,
     pub(super) revoked: Revoked,
 }
 
 impl SignedList {
-    /// Parse the lists in the text of a file. `text` is `None` if the file is missing, which means no lists. One of
-    /// these CAs must have signed each list.
+    /// `text` is `None` if the file is missing. One of these CAs must have signed each list.
     pub(super) fn parse_all(text: Option<&[u8]>, authorities: &[CertificateDer<'static>]) -> Result<Vec<SignedList>> {
         let Some(text) = text else { return Ok(Vec::new()) };
         let lists: std::result::Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text).collect();
-        // A file that was cut short would lack revocations. To notice that, demand at least one list, and a last line
-        // that ends a list. Only a cut exactly between two lists passes this check.
+        // A file that was cut short would lack revocations. Only a cut exactly between two lists passes this check.
         let last_line = text.trim_ascii_end().rsplit(|byte| *byte == b'\n').next();
         let is_whole = last_line.is_some_and(ends_pem_section);
         match lists {
@@ -49,7 +44,7 @@ impl SignedList {
         }
     }
 
-    /// Parse a list in DER. An error unless one of these CAs has signed it.
+    /// An error unless one of these CAs has signed the list.
     pub(super) fn verify(der: Vec<u8>, authorities: &[CertificateDer<'static>]) -> Result<SignedList> {
         let Some(signer) = authorities.iter().find(|authority| has_signed(authority, &der)) else {
             return bad(format!(
@@ -60,9 +55,8 @@ impl SignedList {
         Ok(SignedList { revoked: entries(&der)?, signer: signer.clone(), der })
     }
 
-    /// Whether this list makes the other list superfluous: both are of the same CA, and this one has all revocations of
-    /// the other. A list counts only while its CA is trusted, so the list of one CA cannot stand in for that of
-    /// another.
+    /// Whether this list makes the other list superfluous. A list counts only while its CA is trusted, so the list of
+    /// one CA cannot stand in for that of another.
     pub(super) fn contains(&self, other: &SignedList) -> bool {
         self.signer == other.signer && other.revoked.keys().all(|serial| self.revoked.contains_key(serial))
     }
@@ -72,7 +66,6 @@ fn ends_pem_section(line: &[u8]) -> bool {
     line.starts_with(b"-----END ")
 }
 
-/// The revocations in a list in DER.
 fn entries(list: &[u8]) -> Result<Revoked> {
     let unusable = |why: webpki::Error| KeysError::new(format!("{REVOKED} cannot be used: {why}"));
     let parsed = BorrowedCertRevocationList::from_der(list).map_err(unusable)?;
@@ -84,9 +77,7 @@ fn entries(list: &[u8]) -> Result<Revoked> {
     Ok(revoked)
 }
 
-/// Whether this CA has signed the list.
 fn has_signed(authority: &CertificateDer, list: &[u8]) -> bool {
-    // A revocation list is a sequence of the signed part, the algorithm, and the signature.
     let parts = yasna::parse_der(list, |reader| {
         reader.read_sequence(|sequence| {
             let signed = sequence.next().read_der()?;

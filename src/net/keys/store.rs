@@ -1,6 +1,5 @@
-//! The file `ledger`, which keeps the [`Ledger`] across restarts. The ledger says which certificates of the cluster
-//! were invited, used and revoked. Without the file, a machine that restarts would accept revoked certificates again
-//! until it has asked a node.
+//! The file `ledger`, which keeps the [`Ledger`] across restarts. Without the file, a machine that restarts would
+//! accept revoked certificates again until it has asked a node.
 //!
 //! A node keeps the whole ledger in its data directory. Other processes keep only the revocations, in their certificate
 //! directory. The file has a line that names the format, the CRC-32C of the rest, and the entries.
@@ -15,18 +14,16 @@ use std::path::{Path, PathBuf};
 const LEDGER: &str = "ledger";
 const FORMAT_LINE: &[u8] = b"keelfs-ledger-1\n";
 
-/// Where a process saves its ledger, and which part of it.
 #[derive(Clone)]
 pub(super) struct LedgerFile {
     pub(super) directory: PathBuf,
     pub(super) part: LedgerPart,
-    /// The [digest](Ledger::digest) that `part` of the ledger had when it was last loaded or saved, or 0 if nothing is
-    /// known to be saved. While the ledger still has this digest, it need not be saved.
+    /// The [digest](Ledger::digest) of `part` when it was last loaded or saved, or 0, the digest of an empty ledger.
     pub(super) saved_digest: u64,
 }
 
 impl LedgerFile {
-    /// Replace the file. Blocks until the new file is durable.
+    /// Blocks until the new file is durable.
     pub(super) fn write(&self, ledger: &Ledger) -> Result<()> {
         match self.part {
             LedgerPart::All => write(&self.directory, &ledger.entries(LedgerPart::All)),
@@ -35,11 +32,11 @@ impl LedgerFile {
     }
 }
 
-/// Save the revocations in a certificate directory. Several processes use that directory, and each may have learned
-/// other revocations. So the file is merged with `ledger`, under a lock.
+/// Several processes use a certificate directory, and each may have learned other revocations. So the file is merged
+/// with `ledger`, under a lock.
 fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
-    // Write only if the user of this process owns the directory. Otherwise a command that runs as root, for example,
-    // would leave a file that belongs to root in the certificate directory of an ordinary user.
+    // Otherwise a command that runs as root would leave a file that belongs to root in the certificate directory of an
+    // ordinary user.
     let owner = directory.metadata().map_err(|why| failed("read", directory, &why))?.uid();
     if owner != rustix::process::geteuid().as_raw() {
         return Err(failed("write to", directory, &"it belongs to another user"));
@@ -55,7 +52,6 @@ fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
     write(directory, &ledger.entries(LedgerPart::Revocations))
 }
 
-/// Replace the file in this directory with one that has these entries.
 fn write(directory: &Path, entries: &Vec<Entry>) -> Result<()> {
     let file = directory.join(LEDGER);
     let encoded = codec::encode(LEDGER, entries).map_err(|why| failed("write", &file, &why))?;
@@ -63,8 +59,7 @@ fn write(directory: &Path, entries: &Vec<Entry>) -> Result<()> {
     durable::replace(&file, &bytes, 0o644).map_err(|why| failed("write", &file, &why))
 }
 
-/// Read the entries of the file in this directory. A missing file has no entries. A damaged file is an error, because
-/// revoked certificates would work again.
+/// A missing file has no entries. A damaged file is an error, because revoked certificates would work again.
 pub(super) fn read(directory: &Path) -> Result<Vec<Entry>> {
     let file = directory.join(LEDGER);
     let damaged = "it is damaged. Delete it: this machine then learns the revocations from the other nodes";
@@ -75,7 +70,6 @@ pub(super) fn read(directory: &Path) -> Result<Vec<Entry>> {
     }
 }
 
-/// `None`: the file is damaged.
 fn decode(bytes: &[u8]) -> Option<Vec<Entry>> {
     let (checksum, entries) = bytes.strip_prefix(FORMAT_LINE)?.split_first_chunk()?;
     if u32::from_le_bytes(*checksum) != crc32c::crc32c(entries) {

@@ -1,24 +1,21 @@
 //! What monitoring learns about the CAs and the revocations of a process.
 //!
-//! Each process decides alone which certificates it accepts: it reads the trusted CAs from its own certificate
-//! directory, and keeps the revocations in its own copy of the *ledger*, the cluster's record of certificates. So
-//! processes can disagree. For example, a node that has missed a revocation still accepts the revoked certificate.
+//! Each process decides alone which certificates it accepts, so processes can disagree. For example, a node that has
+//! missed a revocation still accepts the revoked certificate.
 
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Keys;
 
-/// A summary of the certificates that a process accepts, by which monitoring finds processes that disagree. It has the
-/// number and a hash of the trusted CAs, and the same for the revocations. The hashes have 48 bits, so that the
-/// floating-point value of a metric holds them exactly.
+/// The hashes have 48 bits, so that the floating-point value of a metric holds them exactly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Summary {
     pub authorities: u64,
     pub authorities_hash: u64,
     pub revoked: u64,
     pub revoked_hash: u64,
-    /// The last attempt to read the certificate directory again found unusable files. The previous files stay in use.
+    /// The last reload found unusable files. The previous files stay in use.
     pub reload_failed: bool,
 }
 
@@ -27,7 +24,7 @@ impl Keys {
         let ledger = self.ledger();
         let certificates = ledger.trust.authorities.iter().map(|authority| &authority[..]);
         let (authorities, authorities_hash) = count_and_hash(certificates);
-        // Each list is signed by a CA, and names revoked certificates by their serial numbers. Lists may overlap.
+        // Lists may overlap.
         let serials = ledger.lists.iter().flat_map(|list| list.revoked.keys());
         let (revoked, revoked_hash) = count_and_hash(serials.map(Vec::as_slice));
         let reload_failed = self.loaded.borrow().reload_failed;

@@ -1,8 +1,5 @@
-//! The CAs that a process trusts, and the checks of a certificate against them.
-//!
-//! TLS checks the certificate of the other end during a handshake. The same checks are needed at other times too: when
-//! a process loads its own certificate, while a connection lasts, and before the certificate of an invited machine is
-//! added to the *ledger*, the cluster's record of certificates. Revocations are not checked here, but in the ledger.
+//! The CAs that a process trusts, and the checks of a certificate against them outside a TLS handshake. Revocations are
+//! not checked here, but in the ledger.
 
 use super::files::{AUTHORITY, KeysError, Result, certificates};
 use crate::tls_error::describe;
@@ -14,7 +11,6 @@ use rustls::{CertificateError, Error, RootCertStore};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The cryptographic algorithms for TLS and for signatures.
 #[expect(
     deprecated,
     reason = "ring has no post-quantum algorithms, but aws-lc would add a large C library to each build"
@@ -32,7 +28,6 @@ const LAST_TIME: Duration = Duration::from_secs(253_402_300_799);
 pub(super) struct Trust {
     /// The contents of `ca.pem`.
     pub(super) text: Vec<u8>,
-    /// The certificates of the CAs.
     pub(super) authorities: Vec<CertificateDer<'static>>,
     /// With these, a caller checks the certificate of a server.
     pub(super) roots: Arc<RootCertStore>,
@@ -42,7 +37,6 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    /// Parse the contents of `ca.pem`.
     pub(super) fn parse(text: &[u8]) -> Result<Arc<Trust>> {
         let unusable = |why: String| KeysError::new(format!("{AUTHORITY} cannot be used: {why}"));
         let authorities = certificates(AUTHORITY, text)?;
@@ -57,16 +51,15 @@ impl Trust {
         Ok(Arc::new(Trust { text: text.into(), authorities, roots, verifier }))
     }
 
-    /// Check a certificate, as a handshake would at `time`. `chain` must begin with that certificate. The certificates
-    /// of its issuers may follow.
+    /// Check the first certificate of `chain`, as a handshake would at `time`.
     pub(super) fn verify(&self, chain: &[CertificateDer], time: SystemTime) -> Result<()> {
         let time = UnixTime::since_unix_epoch(time.duration_since(UNIX_EPOCH).unwrap_or_default());
         let verified = self.verifier.verify_client_cert(&chain[0], &chain[1..], time);
         verified.map(drop).map_err(|why| KeysError::of_tls(&why))
     }
 
-    /// Check the chain from a file at the current time. The error names the file. Without this check, another process
-    /// would refuse the certificate later, and could not say which file is at fault.
+    /// The error names the file. Without this check, another process would refuse the certificate later, and could not
+    /// say which file is at fault.
     pub(super) fn check_file(&self, file: &str, chain: &[CertificateDer]) -> Result<()> {
         self.verify(chain, SystemTime::now()).map_err(|why| why.prefixed(format!("{file} is not valid")))
     }
@@ -90,7 +83,6 @@ impl Trust {
 
     /// Whether one of the CAs has signed this certificate, even if it has expired since.
     pub(super) fn has_signed(&self, certificate: &CertificateDer) -> bool {
-        // Verify the certificate at a time at which it was still valid.
         let Ok(last_valid) = self.expiry(certificate) else { return false };
         self.verify(std::slice::from_ref(certificate), last_valid).is_ok()
     }

@@ -11,9 +11,7 @@
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// A response of at least this size is large.
 pub(super) const LARGE_BYTES: usize = 4 << 10;
-/// Bytes that arrive within this time of their request are prompt.
 const PROMPT_TIME: Duration = Duration::from_millis(250);
 
 /// The time of a link's last late arrival.
@@ -21,7 +19,7 @@ const PROMPT_TIME: Duration = Duration::from_millis(250);
 pub(super) struct Arrivals(Mutex<Option<Instant>>);
 
 impl Arrivals {
-    /// Bytes of a large response have arrived. `queued` is when its request was queued; `None`: the call has ended.
+    /// Bytes of a large response have arrived. `queued` is `None` if the call has ended.
     pub(super) fn record(&self, queued: Option<Instant>) {
         let now = Instant::now();
         if queued.is_none_or(|queued| now > queued + PROMPT_TIME) {
@@ -35,7 +33,6 @@ impl Arrivals {
         Some(last + time).filter(|quiet_at| *quiet_at > Instant::now())
     }
 
-    /// Wait until `time` has passed since the last late arrival.
     pub(super) async fn until_quiet(&self, time: Duration) {
         while let Some(quiet_at) = self.quiet_at(time) {
             tokio::time::sleep_until(quiet_at.into()).await;

@@ -1,10 +1,6 @@
 //! The calls of one connection that wait for their responses.
 //!
-//! A *call* is a request and the wait for its response. A connection carries many calls at once, and their responses
-//! arrive in any order. So each request has a number, which its response repeats. A call registers its number in
-//! [`PendingCalls`] before its request is sent, and waits as a [`QueuedCall`]. The wait ends with the response, at the
-//! deadline, which [`Arrivals`] can postpone, or when the connection is lost. A call that is dropped removes its
-//! registration.
+//! A wait ends with the response, at the deadline, which [`Arrivals`] can postpone, or when the connection is lost.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -19,20 +15,16 @@ use crate::handshake;
 use crate::identity::AdmissionCheck;
 use crate::message::{KIND_REFUSED, KIND_REJECTED, Message, NetError};
 
-/// The calls of one connection that wait for their responses.
 pub(super) struct PendingCalls {
     state: Mutex<State>,
 }
 
 enum State {
-    /// The calls by their numbers.
     Connected(HashMap<u64, Registration>),
-    /// The connection was lost, and all calls have ended.
     Lost { why: String },
 }
 
 struct Registration {
-    /// Where to deliver the response.
     sender: oneshot::Sender<Message>,
     queued: Instant,
 }
@@ -42,7 +34,7 @@ impl PendingCalls {
         PendingCalls { state: Mutex::new(State::Connected(HashMap::new())) }
     }
 
-    /// Register a call, and return the receiver of its response. `Err`: why the connection was lost.
+    /// `Err`: why the connection was lost.
     pub(super) fn add(&self, call: u64) -> Result<oneshot::Receiver<Message>, String> {
         let (sender, receiver) = oneshot::channel();
         match &mut *self.state.lock() {
@@ -52,7 +44,7 @@ impl PendingCalls {
         Ok(receiver)
     }
 
-    /// When the request of this call was queued. `None`: the call has ended.
+    /// `None`: the call has ended.
     pub(super) fn queued_at(&self, call: u64) -> Option<Instant> {
         match &*self.state.lock() {
             State::Connected(calls) => calls.get(&call).map(|registration| registration.queued),
@@ -60,7 +52,6 @@ impl PendingCalls {
         }
     }
 
-    /// Hand a response to its caller, if the caller still waits.
     pub(super) fn complete(&self, call: u64, response: Message) {
         let sender = self.remove(call);
         if let Some(sender) = sender {
@@ -69,7 +60,6 @@ impl PendingCalls {
         }
     }
 
-    /// Forget a call, and return the sender of its response if the call was still registered.
     fn remove(&self, call: u64) -> Option<oneshot::Sender<Message>> {
         match &mut *self.state.lock() {
             State::Connected(calls) => calls.remove(&call).map(|registration| registration.sender),
@@ -77,14 +67,12 @@ impl PendingCalls {
         }
     }
 
-    /// End all calls, because the connection was lost.
     pub(super) fn fail(&self, why: String) {
         // Dropping the senders wakes their callers. That happens after the lock is released.
         let calls = std::mem::replace(&mut *self.state.lock(), State::Lost { why });
         drop(calls);
     }
 
-    /// Why the connection was lost.
     fn failure(&self) -> String {
         match &*self.state.lock() {
             State::Lost { why } => why.clone(),
@@ -93,21 +81,18 @@ impl PendingCalls {
     }
 }
 
-/// A call whose request has been queued.
 pub(super) struct QueuedCall {
     pub(super) number: u64,
     pub(super) response: oneshot::Receiver<Message>,
     pub(super) pending: Arc<PendingCalls>,
     pub(super) arrivals: Arc<Arrivals>,
-    /// Must be notified if the server rejects this node. `None`: the link was not made as one between nodes.
+    /// Must be notified if the server rejects this node.
     pub(super) admission: Option<Arc<dyn AdmissionCheck>>,
-    /// A link limits the total bytes of its unanswered requests. This request's bytes count until the call is dropped.
+    /// The request's bytes count as in flight until the call is dropped.
     pub(super) _permit: OwnedSemaphorePermit,
 }
 
 impl QueuedCall {
-    /// Wait for the response. Two kinds of responses become errors: the server has *refused* this one message, or it
-    /// has *rejected* this node, which may then never take part in the cluster.
     pub(super) async fn response(mut self, address: SocketAddr, deadline: Instant) -> Result<Message, NetError> {
         let time_limit = deadline.saturating_duration_since(Instant::now());
         let timeout = async {

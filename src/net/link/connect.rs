@@ -1,11 +1,7 @@
 //! One attempt of a [`Link`](super::Link) to connect to its address.
 //!
-//! The attempt dials, and then makes up to two handshakes: that of TLS if this process has a certificate, and then
-//! keelfs's own, in which both ends say who they are ([`Hello`]). The attempt owns the lock around the link's
-//! connection, so at most one attempt runs at a time.
-//!
-//! A *refused* handshake, for example for a wrong certificate, usually happens again, so the link pauses before the
-//! next attempt. Other failures cause no pause. So [`connect_error`] must tell the two kinds apart.
+//! The attempt owns the lock around the link's connection, so at most one attempt runs at a time. The link pauses only
+//! after a refused handshake, so [`connect_error`] must tell that from other failures.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -28,8 +24,8 @@ const CONNECT_TIME: Duration = Duration::from_secs(2);
 type ConnectionGuard = OwnedMutexGuard<Option<Connection>>;
 
 impl LinkState {
-    /// Run [`Self::connect_locked`] in a new task. This is a separate function that is never inlined, so that the large
-    /// future is compiled once, and not again in each crate that awaits a call.
+    /// This function is never inlined, so that the large future is compiled once, and not again in each crate that
+    /// awaits a call.
     #[inline(never)]
     pub(super) fn spawn_connect(
         self: Arc<Self>,
@@ -38,7 +34,6 @@ impl LinkState {
         tokio::spawn(self.connect_locked(connection))
     }
 
-    /// Replace the connection in `guard` with a new one, and return the guard.
     async fn connect_locked(self: Arc<Self>, mut guard: ConnectionGuard) -> Result<ConnectionGuard, NetError> {
         *guard = None;
         match self.connect().await {
@@ -61,12 +56,10 @@ impl LinkState {
         }
     }
 
-    /// Open a connection, and complete its handshakes.
     async fn connect_and_shake_hands(&self) -> std::io::Result<Connection> {
         let hello = Hello {
             cluster: self.own.cluster,
             node: self.own.node,
-            // For a node: its data directory, and how often it has started there. This exposes an emptied or old disk.
             start: self.own.start,
             purpose: self.purpose,
             expected: self.expected,
@@ -83,15 +76,13 @@ impl LinkState {
 
         let mut stream = tokio::io::join(&mut wire.read, &mut wire.write);
         // In TLS 1.3, `tls::connect` returns before the server has checked our certificate. If the server does not
-        // accept it, the TLS error comes from the first read, which is in our own handshake. `tls::described` gives
-        // such an error a readable reason.
+        // accept it, the TLS error comes from the first read, which is in our own handshake.
         let welcome =
             handshake::connect(&mut stream, &hello, self.admission.as_deref()).await.map_err(tls::described)?;
         Ok(Connection::run(wire, certificate, welcome.cluster, self.arrivals.clone()))
     }
 }
 
-/// Classify the error of a connection attempt.
 fn connect_error(address: SocketAddr, error: &std::io::Error) -> NetError {
     if let Some(&why) = error.get_ref().and_then(|inner| inner.downcast_ref::<DateError>()) {
         return NetError::CertificateDate { address, why };

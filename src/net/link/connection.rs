@@ -1,10 +1,5 @@
-//! An established connection, and the task that writes its requests and reads its responses.
-//!
-//! A [`Link`](super::Link) sends many *calls* over one connection at once. Each caller puts its numbered request into
-//! a queue, as a *frame*, and waits. The task writes the frames, and hands each response to the call with its number.
-//!
-//! The two directions end together. For example, the server closes the socket, so a read fails. The task then stops the
-//! writer, and fails all calls that still wait, with the error of that read as the reason.
+//! An established connection, and the task that writes its requests and reads its responses. The two directions end
+//! together.
 
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
@@ -19,28 +14,22 @@ use crate::tls;
 use crate::wire::Wire;
 use crate::writer::Writer;
 
-/// The most frames that wait to be written.
 const QUEUE_FRAMES_MAX: usize = 256;
-/// The buffer for reading responses.
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// The callers' handle to an established connection and its task.
 pub(super) struct Connection {
-    /// The requests to be written. It is closed when the connection is lost.
+    /// Closed when the connection is lost.
     pub(super) queue: mpsc::Sender<Outgoing>,
-    /// Holds the future that writes the queued requests to the socket. The connection's task normally polls that
-    /// future. But a call can poll it too ([`Writer::write_now`]), which saves waking the task.
     pub(super) writer: Arc<Writer>,
     pub(super) pending: Arc<PendingCalls>,
-    /// The number of the next call.
     pub(super) next_call: u64,
     /// The cluster that the server has named in the handshake.
     pub(super) cluster: Uuid,
 }
 
 impl Connection {
-    /// Start the task of a new connection. The task ends when either direction fails, the link is dropped, or the
-    /// server's `certificate` is no longer accepted, as after a revocation. An unencrypted connection has `None`.
+    /// Start the task of a new connection. It ends when either direction fails, the link is dropped, or the server's
+    /// `certificate` is no longer accepted.
     pub(super) fn run(
         Wire { read, write }: Wire,
         certificate: Option<PeerCertificate>,
@@ -57,11 +46,11 @@ impl Connection {
             let why = tokio::select! {
                 why = task_writer.drive() => why,
                 why = read_responses(read, &task_pending, &arrivals) => why,
-                // The message is about the server, which is always a node: this process no longer accepts it.
+                // "This node" in the message is the server.
                 why = tls::no_longer_accepted(certificate) => format!("this node is no longer accepted: {why}"),
             };
-            // `Connection` shares the writer, so the end of this task would not drop it. Close its queue and its half
-            // of the socket explicitly. The next call sees the closed queue, and connects again.
+            // `Connection` shares the writer, so the end of this task would not drop it. The next call sees the closed
+            // queue, and connects again.
             task_writer.close();
             task_pending.fail(why);
         });
@@ -69,16 +58,15 @@ impl Connection {
     }
 }
 
-/// Write the queued requests until that fails or the queue is closed. Returns why the writing has ended.
+/// Returns why the writing has ended.
 async fn write_requests(mut write: impl AsyncWrite + Unpin, mut frames: mpsc::Receiver<Outgoing>) -> String {
-    // The writes have no deadline, because a busy server may stop reading until it has memory for more requests.
     match write_frames(&mut write, &mut frames, WriteDeadline::None).await {
         Ok(()) => "the link was dropped".into(),
         Err(e) => e.to_string(),
     }
 }
 
-/// Deliver responses to their calls until the connection ends. Returns why it has ended.
+/// Returns why the connection has ended.
 async fn read_responses(read: impl AsyncRead + Unpin, pending: &PendingCalls, arrivals: &Arrivals) -> String {
     let mut read = BufReader::with_capacity(READ_BUFFER_BYTES, read);
     loop {
@@ -90,7 +78,6 @@ async fn read_responses(read: impl AsyncRead + Unpin, pending: &PendingCalls, ar
     }
 }
 
-/// Read the next frame. While a large one arrives, record that in `arrivals`.
 async fn read_response(
     read: &mut (impl AsyncRead + Unpin),
     pending: &PendingCalls,

@@ -1,10 +1,7 @@
 //! A link: the calling end of the connections to one address, one connection at a time.
 //!
-//! A *call* is a request and the wait for its response. A link connects at its first call, and again after its
-//! connection was lost. Each connection has a task, which writes the queued requests and reads the responses. Calls are
-//! numbered, because responses arrive in any order. For example, a mount starts a slow read as call 1, and then a
-//! lookup as call 2. The response to call 2 arrives first, and the task hands it to the caller that waits for that
-//! number.
+//! A link connects at its first call, and again after its connection was lost. Each connection has a task, which writes
+//! the queued requests and reads the responses.
 //!
 //! Invariants:
 //!
@@ -39,23 +36,19 @@ use crate::identity::{AdmissionCheck, Identity, NodeId};
 use crate::message::{Message, NetError, Purpose};
 use state::LinkState;
 
-/// A link to one address for one [`Purpose`], a kind of traffic such as heartbeats or log entries. Clones share the
-/// connection.
+/// A link to one address for one [`Purpose`]. Clones share the connection.
 #[derive(Clone)]
 pub struct Link {
     state: Arc<LinkState>,
 }
 
 impl Link {
-    /// A link that connects at its first call. `own` is the identity of this process. `expected` is the node that must
-    /// respond at this address; with `None`, any node of the cluster may.
+    /// `expected` is the node that must respond at this address; with `None`, any node of the cluster may.
     pub fn new(own: Identity, address: SocketAddr, expected: Option<NodeId>, purpose: Purpose) -> Link {
         Link { state: Arc::new(LinkState::new(own, address, expected, purpose, None)) }
     }
 
-    /// A link between nodes. Nodes check each other, because a node that was removed, or has lost its disk, must not
-    /// vote again. `admission` decides whether the peer may take part in the cluster, and is notified if the peer
-    /// decides that this node may not.
+    /// A link between nodes, which check each other's admission.
     pub fn to_peer(
         own: Identity,
         address: SocketAddr,
@@ -96,8 +89,8 @@ impl Link {
         response.await
     }
 
-    /// Queue a message and return a future of the response, for pipelining. Messages are sent in the order of these
-    /// calls. Dropping the future abandons the call, but the server may still handle the message.
+    /// Queue a message and return a future of the response, for pipelining. Dropping the future abandons the call, but
+    /// the server may still handle the message.
     pub async fn start(
         &self,
         message: Message,
@@ -116,7 +109,6 @@ impl Link {
     }
 }
 
-/// The bytes of a message's header and body together. An error if either is too large for a frame.
 fn checked_bytes(message: &Message) -> Result<u32, NetError> {
     let too_large = |what, length, limit| Err(NetError::TooLarge { what, length, limit });
     match (message.header.len(), message.body.len()) {

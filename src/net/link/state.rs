@@ -1,10 +1,4 @@
 //! What the clones of a link share, including its failed connection attempts.
-//!
-//! A [`Link`](super::Link) sends *calls*, requests that wait for responses, to one address. The calls take turns at
-//! the lock of [`LinkState::connection`], and a call that finds no connection there attempts to connect.
-//!
-//! A link remembers failures so that calls do not repeat an attempt in vain. For example, three calls wait for the lock
-//! while a fourth connects to a host that is down. When that attempt times out, all four fail with its error.
 
 use keelfs_base::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
 use keelfs_base::telemetry::repeated::Repeated;
@@ -21,32 +15,24 @@ use crate::message::{NetError, Purpose};
 
 /// The most bytes of requests in flight on one link: queued, or sent and waiting for their responses.
 pub(super) const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
-/// A handshake is *refused* if either end does not accept the other, for example for a wrong certificate or cluster.
-/// That usually happens again. So the next attempt comes after a pause, which doubles up to the maximum. Calls fail at
-/// once until then.
+/// A refused handshake usually happens again. So the next attempt comes after a pause, which doubles up to the maximum.
+/// Calls fail at once until then.
 const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-// A request larger than `IN_FLIGHT_BYTES_MAX` would wait for space forever. That limit even leaves room for two of the
-// largest requests at once.
+// A request larger than `IN_FLIGHT_BYTES_MAX` would wait for space forever.
 const _: () = assert!(IN_FLIGHT_BYTES_MAX > 2 * (FRAME_HEADER_BYTES_MAX + FRAME_BODY_BYTES_MAX));
 
-/// What the clones of a link share.
 pub(super) struct LinkState {
-    /// The identity of this process.
     pub(super) own: Identity,
     pub(super) address: SocketAddr,
-    /// The node that must respond at the address. `None`: any node of the cluster.
     pub(super) expected: Option<NodeId>,
     pub(super) purpose: Purpose,
-    /// On a link between nodes: decides in each handshake whether the other node may take part in the cluster, and is
-    /// notified if the other node decides that this one may not.
+    /// Only on a link between nodes.
     pub(super) admission: Option<Arc<dyn AdmissionCheck>>,
-    /// `None`: not connected. A call holds this lock until its request is queued. The lock is fair, so requests are
-    /// written in the order in which the calls were started.
+    /// `None`: not connected.
     pub(super) connection: Arc<tokio::sync::Mutex<Option<Connection>>>,
     pub(super) failures: Mutex<Failures>,
-    /// Logs refused handshakes, and only counts their repetitions.
     pub(super) refused: Repeated,
     /// One permit for each byte of the requests in flight.
     pub(super) in_flight: Arc<Semaphore>,
@@ -56,9 +42,7 @@ pub(super) struct LinkState {
 /// Failed connection attempts.
 #[derive(Default)]
 pub(super) struct Failures {
-    /// The number of all failed attempts of this link.
     count: u64,
-    /// The error of the last failed attempt.
     last: Option<NetError>,
     /// Refused handshakes in a row.
     refused_handshakes: u32,
@@ -107,12 +91,10 @@ impl LinkState {
         }
     }
 
-    /// After a successful attempt: let the next refused handshake start with the shortest pause again.
     pub(super) fn reset_pause(&self) {
         self.failures.lock().refused_handshakes = 0;
     }
 
-    /// Remember a failed connection attempt. After a refused handshake, start a pause.
     pub(super) fn record_failure(&self, why: &NetError) {
         let mut failures = self.failures.lock();
         failures.count += 1;
@@ -129,8 +111,7 @@ impl LinkState {
         failures.retry_at = Some(Instant::now() + pause);
         failures.refused_handshakes += 1;
 
-        // An operator has to fix a refused handshake, so it is logged. A node has several links to each peer, and all
-        // would log the same. So only the link for votes and heartbeats (`Control`) does.
+        // A node has several links to each peer, and all would log the same. So only the `Control` link does.
         let is_between_nodes = self.admission.is_some();
         if is_between_nodes && self.purpose == Purpose::Control {
             // All refused handshakes of this link count as repetitions of one message, whatever their reasons.

@@ -31,7 +31,7 @@ impl KeyFiles {
         Keys::load(&self.at(which)).unwrap()
     }
 
-    /// Make the holder of these keys trust another authority in addition to its own.
+    /// Make the subject of these keys trust another authority in addition to its own.
     fn trust(&self, which: &str, also: &str) {
         let own = self.at(which).join("ca.pem");
         let both = fs::read_to_string(&own).unwrap() + &fs::read_to_string(self.at(also).join("ca.pem")).unwrap();
