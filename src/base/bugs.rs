@@ -1,22 +1,11 @@
 //! Deliberate bugs that verify the tests: each is an error that systems like this one have had, and some test must
 //! detect it.
 //!
-//! For example, with [`Bug::NoDedup`] a retried request is executed twice. The *simulation* is a test that runs a whole
-//! cluster with random faults. If it still passed with that bug, it would be too weak to find such an error.
-//!
-//! Only the cargo feature `bugs` compiles the bugs in, and only `tests/run/sim --bugs` enables that feature, to run the
-//! simulation with each bug. Without the feature, [`is_enabled`] is always `false`. With it, the environment variable
-//! `KEELFS_BUG` selects one bug. The selection never changes within a process, so the state machine stays
-//! deterministic.
+//! Only the cargo feature `bugs` compiles the bugs in, and only `tests/run/sim --bugs` enables that feature. The
+//! environment variable `KEELFS_BUG` then selects one bug. The selection never changes within a process, so the state
+//! machine stays deterministic.
 
-/// A deliberate bug. The comment of each variant describes the wrong behaviour that the bug causes.
-///
-/// The comments use these terms:
-///
-/// * A *lease* is the right to answer reads from a cache for a short time.
-/// * A change *touches* the cached answers that it may outdate.
-/// * A *body* is the bulk data of a log entry, such as the bytes of a write.
-/// * A *witness* is a voter that frees bodies once the other nodes, the *data nodes*, have them.
+/// The comment of each variant describes the wrong behaviour that the bug causes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// A retried request is executed again.
@@ -27,30 +16,27 @@ pub enum Bug {
     AcknowledgeBeforeSync,
     /// The log reports a vote as durable without syncing it.
     VoteNotSynced,
-    /// Cluster time is the wall clock of the leader.
+    /// The cluster time is the wall clock of the leader.
     WallClockExpiry,
     /// An expiry that the leader proposed removes the file even if its deadline was renewed in the meantime.
     ExpiryWithoutRecheck,
-    /// Directory entries are not listed in the order of their cookies, the numbers by which a client resumes a listing.
+    /// Directory entries are not listed in the order of their cookies.
     UnorderedReaddir,
     /// The expected version is checked when a change is proposed, not when it is applied.
     CasNotAtomic,
     /// A name is removed even if it refers to another inode than the proposer saw.
     UnlinkWithoutCheck,
-    /// At its start, a node mistakes damaged records that it had acknowledged for an interrupted write, and truncates
-    /// them.
+    /// At its start, a node mistakes damaged records that it had acknowledged for a torn write, and truncates them.
     TruncatedDamage,
-    /// A leader is *trusted* (it assumes that no other leader can exist) although no majority has responded to it
-    /// recently.
+    /// A leader is trusted although no majority has responded to it recently.
     TrustWithoutMajority,
     /// A restarted voter votes at once, although it may have promised a leader not to.
     VoteAfterRestart,
     /// A leader transfers its leadership before the leases that it has granted have ended.
     TransferAtOnce,
-    /// A committed entry becomes visible before the holders of leases have *heard* it, which means that they have
-    /// stopped giving the answers that it outdates.
+    /// A committed entry becomes visible before the leaseholders have heard it.
     AnnouncedUnheard,
-    /// The holder of a new lease answers before it has applied the entries that were visible before the lease.
+    /// A new leaseholder answers before it has applied the entries that were visible before the lease.
     LeaseWithoutFirst,
     /// A node reports entries as heard before its clients have dropped the cached answers that the entries touch.
     HeardBeforeClients,
@@ -67,8 +53,7 @@ pub enum Bug {
     LeaseOutlastsSleep,
     /// A node that is the only voter elects itself at once, although a leader may still be trusted.
     SoleVoterAtOnce,
-    /// The holder of a lock has chosen a short lifetime for its session, but assumes the default lifetime. So the
-    /// holder keeps working after the cluster has ended the session.
+    /// The holder of a lock has chosen a short lifetime for its session, but assumes the default lifetime.
     LockOutlastsSession,
     /// A node that has installed a Raft snapshot does not tell watchers that it lacks the events before that snapshot.
     HistoryWithGap,
@@ -90,8 +75,8 @@ pub enum Bug {
     ReadPassesWrite,
     /// A client's own write invalidates only the first of the cached blocks that it changes.
     WrittenBlockKept,
-    /// The *horizon*, the index up to which witnesses free bodies, is computed from the entries that data nodes have
-    /// acknowledged, instead of from their Raft snapshots.
+    /// The horizon is computed from the entries that data nodes have acknowledged, instead of from their Raft
+    /// snapshots.
     HorizonAtMatchedIndex,
     /// The horizon advances without regard to a data node that is silent.
     HorizonSkipsSilentNode,
@@ -162,7 +147,6 @@ impl Bug {
     ];
 }
 
-/// Whether this process has the bug.
 #[cfg(feature = "bugs")]
 pub fn is_enabled(bug: Bug) -> bool {
     static CHOSEN: std::sync::OnceLock<Option<Bug>> = std::sync::OnceLock::new();

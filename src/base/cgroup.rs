@@ -6,10 +6,9 @@
 use super::proc;
 use procfs_core::{ProcessCGroup, ProcessCGroups};
 
-/// The id of a container has so many hexadecimal digits.
 const CONTAINER_ID_DIGITS: usize = 64;
 
-/// The path of the cgroup of the thread `tid` in the unified hierarchy (cgroup v2), which has the number 0.
+/// The path of a thread's cgroup in the unified hierarchy (cgroup v2), which has the number 0.
 pub fn of(tid: u32) -> Option<String> {
     memberships(tid).find(|cgroup| cgroup.hierarchy == 0).map(|cgroup| cgroup.pathname)
 }
@@ -24,7 +23,7 @@ fn memberships(tid: u32) -> impl Iterator<Item = ProcessCGroup> {
 }
 
 /// The id of the container whose cgroup has this name, as in `libpod-ID.scope`. All OCI engines put the id into the
-/// name. `None` if the cgroup is not that of a container.
+/// name.
 pub fn container_id(name: &str) -> Option<&str> {
     // Podman and CRI-O also put the id into the names of cgroups that are outside the container, such as those of the
     // container's monitor process, conmon, and of its health checks.
@@ -40,7 +39,6 @@ pub fn container_id(name: &str) -> Option<&str> {
 /// Logins are below `user.slice`. But rootless containers are there too, so containers are recognized by their id.
 pub fn is_service(path: &str) -> bool {
     let is_container = path.split('/').any(|name| container_id(name).is_some());
-    // The root cgroup `/` stands for the whole machine. Any other cgroup outside `user.slice` counts as a service.
     let is_system_service = path != "/" && !path.contains("/user.slice/");
     is_container || is_system_service
 }

@@ -1,21 +1,19 @@
 //! Encoding and decoding of values. The only user of bincode.
 //!
-//! An encoded value does not describe its own layout. So callers store a format version beside it, in the record of the
-//! log, the network frame or the Raft snapshot that contains the value.
+//! An encoded value does not describe its own layout. So callers store a format version beside it.
 //!
-//! Damaged input may claim a huge length, for which the decoder would allocate memory. So decoding fails once the
-//! decoded numbers and strings exceed [`VALUE_BYTES_MAX`]. That bounds the memory only roughly: even an input of a few
-//! bytes may claim that much, and what collections need beyond their items is not counted.
+//! Damaged input may claim a huge length. So decoding fails once the decoded numbers and strings exceed
+//! [`VALUE_BYTES_MAX`]. That bounds the memory only roughly: even an input of a few bytes may claim that much, and what
+//! collections need beyond their items is not counted.
 //!
-//! bincode is no longer maintained, so its version is pinned. The fixtures of the tests contain encoded values, which a
-//! replacement for bincode must encode to the same bytes.
+//! bincode is no longer maintained, so its version is pinned. A replacement must encode the fixtures of the tests to
+//! the same bytes.
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// A value could not be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// bincode has failed. Despite the name, [`encode`] reports such a failure with this variant too.
+    /// Despite the name, [`encode`] reports a failure of bincode with this variant too.
     #[error("cannot decode {what}: {why}")]
     Undecodable { what: &'static str, why: String },
     #[error("{what}: {trailing} trailing bytes")]
@@ -24,10 +22,9 @@ pub enum CodecError {
     TooLarge { what: &'static str, length: usize, limit: usize },
 }
 
-/// Largest encoded value, in bytes. Callers must split larger data.
+/// Callers must split larger data.
 const VALUE_BYTES_MAX: usize = 8 << 20;
-/// The initial capacity of the buffer for encoding. Most commands and messages are smaller, so the buffer need not
-/// grow.
+/// Most commands and messages are smaller, so their buffer need not grow.
 const USUAL_BYTES: usize = 128;
 
 fn config() -> bincode::config::Configuration<
@@ -38,7 +35,7 @@ fn config() -> bincode::config::Configuration<
     bincode::config::standard().with_limit::<VALUE_BYTES_MAX>()
 }
 
-/// Encode one value. `what` names the value in errors.
+/// `what` names the value in errors.
 pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::with_capacity(USUAL_BYTES);
     bincode::serde::encode_into_std_write(value, &mut bytes, config())
@@ -49,7 +46,7 @@ pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, Co
     Ok(bytes)
 }
 
-/// Decode one value, which must use all of `bytes`. `what` names the value in errors.
+/// The value must use all of `bytes`.
 pub fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, CodecError> {
     if bytes.len() > VALUE_BYTES_MAX {
         return Err(CodecError::TooLarge { what, length: bytes.len(), limit: VALUE_BYTES_MAX });

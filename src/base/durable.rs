@@ -1,7 +1,7 @@
 //! Small files that survive a power failure.
 //!
-//! [`replace`] writes a temporary file, syncs it, and renames it. The temporary file has a fixed name, so two processes
-//! must not replace the same file at once. They can prevent that with a [`lock`] on the directory.
+//! The temporary file of [`replace`] has a fixed name, so two processes must not replace the same file at once. They
+//! can prevent that with a [`lock`] on the directory.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Error, ErrorKind, Result, Write};
@@ -9,14 +9,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long [`lock`] waits. The holder of a lock needs it for milliseconds, unless its process is suspended.
+/// The holder of a lock needs it for milliseconds, unless its process is suspended.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const LOCK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Create or replace a file. After an error or a power failure, it has the old content or the new one.
-///
-/// The temporary file has the path of `file`, with `new` in place of the extension. It is created with the permission
-/// bits `mode`, less the umask.
+/// Create or replace a file. After an error or a power failure, it has the old content or the new one. The umask
+/// applies to `mode`.
 pub fn replace(file: &Path, bytes: &[u8], mode: u32) -> Result<()> {
     let temporary_path = file.with_extension("new");
     let mut temporary = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&temporary_path)?;
@@ -26,11 +24,10 @@ pub fn replace(file: &Path, bytes: &[u8], mode: u32) -> Result<()> {
     sync_name(file)
 }
 
-/// Make the name of a file durable, by syncing the directory that contains it.
+/// Make the name of a file durable.
 pub fn sync_name(path: &Path) -> Result<()> {
-    // In a debug build, this warns if the sync is about to block the thread that runs the async tasks.
     crate::telemetry::stalls::before_disk();
-    // The parent of a bare file name is the empty path, which stands for the current directory.
+    // The parent of a bare file name is the empty path.
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
@@ -46,7 +43,7 @@ pub fn try_lock(directory: &Path) -> Result<Option<File>> {
     }
 }
 
-/// Lock a directory until the result is dropped. If another process has locked it, wait for up to 30 seconds.
+/// Like [`try_lock`], but waits for up to 30 seconds.
 pub fn lock(directory: &Path) -> Result<File> {
     let deadline = Instant::now() + LOCK_TIMEOUT;
     while Instant::now() < deadline {

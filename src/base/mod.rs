@@ -1,5 +1,4 @@
-//! What all other crates of keelfs may use: limits, durations, the encoding of values, small durable files, the readers
-//! of `/proc`, the detection of the machine's sleep, text for people, telemetry, and deliberate bugs for the tests.
+//! What all other crates of keelfs may use.
 
 pub mod bugs;
 pub mod cgroup;

@@ -1,10 +1,8 @@
 //! What Linux tells about other threads and processes, in `/proc` and through system calls.
 //!
-//! A FUSE request names only the id of the calling thread (`tid`). From that id, a mount learns here which process has
-//! called, for example, and whether the process is exiting.
-//!
-//! A thread may end at any moment, or be hidden from this process, so each function has a result for that case. The id
-//! 0 means an unknown thread: FUSE gives it for a caller outside the mount's pid namespace.
+//! A FUSE request names only the id of the calling thread (`tid`). A thread may end at any moment, or be hidden from
+//! this process, so each function has a result for that case. The id 0 means an unknown thread: FUSE gives it for a
+//! caller outside the mount's pid namespace.
 //!
 //! Take care with a thread's file `stat`: [`read`] and [`parse`] block on it while the thread's process is in `execve`.
 //! The file `syscall` can block in the same way. The file `status` does not.
@@ -23,33 +21,30 @@ pub fn is_own() -> bool {
     *IS_OWN
 }
 
-/// The path of a thread's file in `/proc`. `None`: `/proc` is of another pid namespace, where the id means another
-/// thread.
+/// `None`: `/proc` is of another pid namespace, where the id means another thread.
 pub fn path(tid: u32, file: &str) -> Option<PathBuf> {
     is_own().then(|| format!("/proc/{tid}/{file}").into())
 }
 
-/// The content of a thread's file in `/proc`. `None`: the thread has ended, or is hidden from this process.
+/// `None`: the thread has ended, or is hidden.
 pub fn read(tid: u32, file: &str) -> Option<String> {
-    // The content may be invalid UTF-8, because the kernel may have cut the name of a thread within a character.
+    // The kernel may have cut the name of a thread within a character.
     let bytes = std::fs::read(path(tid, file)?).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// As [`read`], with a parser of the crate procfs.
 pub fn parse<T: FromRead>(tid: u32, file: &str) -> Option<T> {
     T::from_read(read(tid, file)?.as_bytes()).ok()
 }
 
-/// The content of the file `status`, which has lines such as `Tgid:   4711`.
 pub fn status(tid: u32) -> Option<String> {
     read(tid, "status")
 }
 
 /// The value after this key in a [`status`]. The key includes its colon, as in `Tgid:`.
 ///
-/// The parser of the crate procfs is not used for two reasons. It cuts the name of a thread at a colon. And it
-/// allocates memory for each of about 60 lines, which delays the FUSE request that needs the value.
+/// The parser of the crate procfs would cut the name of a thread at a colon. It also allocates memory for each of about
+/// 60 lines, which delays the FUSE request.
 pub fn field<'a>(status: &'a str, key: &str) -> Option<&'a str> {
     status.lines().find_map(|line| line.strip_prefix(key)).map(str::trim)
 }
@@ -70,14 +65,12 @@ pub fn living_name(tid: u32) -> Option<String> {
     field(&status, "Name:").map(String::from)
 }
 
-/// Whether the process with this [`status`] still has its memory. An exiting process gives up its memory before it
-/// closes its files, and its status then lacks the line `VmSize`.
+/// An exiting process gives up its memory before it closes its files, and its status then lacks the line `VmSize`.
 fn has_memory(status: &str) -> bool {
     field(status, "VmSize:").is_some()
 }
 
-/// Whether the thread is systemd or init. The id 1 does not prove that, because in a container, process 1 may be any
-/// program.
+/// The id 1 does not suffice, because in a container, process 1 may be any program.
 pub fn is_service_manager(tid: u32) -> bool {
     tid == 1 && matches!(living_name(tid).as_deref(), Some("systemd" | "init"))
 }
@@ -87,7 +80,7 @@ pub fn is_exiting(tid: u32) -> bool {
     status(tid).is_some_and(|status| !has_memory(&status))
 }
 
-/// Whether the process of this thread has no other threads. `false` also if the thread is hidden from this process.
+/// `false` also if the thread is hidden.
 pub fn is_only_thread(tid: u32) -> bool {
     // The link count of the directory `task` is two, plus one for each thread. The status also has the number of
     // threads, but reading it would take several times as long.
@@ -97,19 +90,19 @@ pub fn is_only_thread(tid: u32) -> bool {
 
 /// Whether all threads of a process are exiting, or have ended.
 pub fn is_ending(pid: u32) -> bool {
-    // If the threads cannot be listed, the process has either ended or is hidden. `has_ended` tells these cases apart.
+    // If the threads cannot be listed, the process has either ended or is hidden.
     let Some(Ok(threads)) = path(pid, "task").map(std::fs::read_dir) else { return has_ended(pid) };
     numbers_in(threads).all(|tid| is_exiting(tid) || has_ended(tid))
 }
 
-/// Whether a thread has ended. Unlike a failed [`read`], this does not confuse a hidden thread with one that has ended.
+/// Unlike a failed [`read`], this does not confuse a hidden thread with one that has ended.
 pub fn has_ended(tid: u32) -> bool {
     // getsid(2) fails if the thread does not exist. An unknown thread (0) does not count as ended.
     // SAFETY: the call takes only a number.
     tid != 0 && unsafe { libc::getsid(tid as libc::pid_t) } < 0
 }
 
-/// The id of a thread's process session, as setsid(2) creates it. Returns 0 if the thread is unknown or has ended.
+/// The id of a thread's process session; 0 if the thread is unknown or has ended.
 pub fn sid_of(tid: u32) -> u32 {
     // For the id 0, getsid(2) would return the session of this process.
     if tid == 0 {
@@ -120,8 +113,7 @@ pub fn sid_of(tid: u32) -> u32 {
     u32::try_from(sid).unwrap_or(0)
 }
 
-/// The id of a thread's process. For an unknown thread (0), the result is 0 too. `None`: the thread has ended, or is
-/// hidden from this process.
+/// For an unknown thread (0), the result is 0 too. `None`: the thread has ended, or is hidden.
 pub fn process_of(tid: u32) -> Option<u32> {
     if tid == 0 {
         return Some(0);
@@ -134,7 +126,7 @@ pub fn process_of(tid: u32) -> Option<u32> {
     if is_main_thread { Some(tid) } else { number(tid, "Tgid:") }
 }
 
-/// The paths of the links in `/proc/TID/fd`, one for each open file. Empty if this process may not list them.
+/// The paths of the links in `/proc/TID/fd`. Empty if this process may not list them.
 pub fn descriptors(tid: u32) -> impl Iterator<Item = PathBuf> {
     let entries = path(tid, "fd").and_then(|directory| std::fs::read_dir(directory).ok());
     entries.into_iter().flatten().filter_map(Result::ok).map(|entry| entry.path())
@@ -150,7 +142,6 @@ pub fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().into()
 }
 
-/// The names in a directory that are numbers.
 fn numbers_in(directory: std::fs::ReadDir) -> impl Iterator<Item = u32> {
     directory.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }

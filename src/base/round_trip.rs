@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How many round trips are remembered. A route that becomes longer shows after so many.
+/// A route that becomes longer shows after so many round trips.
 const SAMPLES: usize = 8;
 
 /// The last round trips to one machine.
@@ -21,7 +21,6 @@ impl RoundTrips {
         self.0.push_back(time);
     }
 
-    /// `None`: no round trip has been recorded.
     pub fn shortest(&self) -> Option<Duration> {
         self.0.iter().min().copied()
     }

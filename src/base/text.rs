@@ -3,17 +3,16 @@
 use std::fmt;
 
 /// Text that is safe to print. Control characters become `\n` or `\u{1b}`, because they could move a cursor or imitate
-/// other output. Bytes that are not UTF-8 become `\xff`. All other text stays unchanged.
+/// other output. Bytes that are not UTF-8 become `\xff`.
 pub fn printable(text: &[u8]) -> String {
     escaped(text, char::is_control)
 }
 
-/// Text that is valid Unicode. Bytes that are not UTF-8 become `\xff`. All other text stays unchanged.
+/// Text that is valid Unicode. Bytes that are not UTF-8 become `\xff`.
 pub fn unicode(text: &[u8]) -> String {
     escaped(text, |_| false)
 }
 
-/// The text with an escape for each special character, and for each byte that is not UTF-8.
 fn escaped(text: &[u8], is_special: fn(char) -> bool) -> String {
     let mut escaped = String::new();
     for chunk in text.utf8_chunks() {
@@ -29,8 +28,7 @@ fn escaped(text: &[u8], is_special: fn(char) -> bool) -> String {
     escaped
 }
 
-/// A number of bytes with the largest unit that fits, as `ls -h` prints it and as quotas are set: in powers of 1024,
-/// rounded up. Examples: `512B`, `1K`, `1.5G`, `11T`.
+/// A number of bytes as `ls -h` prints it and as quotas are set: in powers of 1024, rounded up.
 pub fn size(bytes: u64) -> String {
     let units = [(1_u64 << 40, "T"), (1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
     let Some((unit, suffix)) = units.into_iter().find(|(unit, _)| bytes >= *unit) else {

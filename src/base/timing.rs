@@ -1,10 +1,6 @@
 //! The durations on which safety or failover depends.
 //!
-//! These durations depend on each other. For example, a lease for reads must end before another leader can be elected,
-//! or its holder could give stale answers. After each group, assertions check such relations at compile time.
-//!
-//! Files and sessions expire by the *cluster time*, a monotonic time that the leader puts into each log entry. A *tick*
-//! is an entry that only advances that time.
+//! These durations depend on each other. After each group, assertions check the relations at compile time.
 //!
 //! Deliberately absent: pauses, poll intervals and timeouts on which nothing else depends, which stand beside their
 //! code, and the lifetimes that users choose, which are [limits](crate::limits).
@@ -15,36 +11,33 @@
 use crate::limits::{DELEGATION_LIFETIMES_NS, SESSION_LIFETIMES_NS, SESSION_TTL_NS};
 use std::time::Duration;
 
-/// A duration in nanoseconds. The assertions need this, because a constant expression cannot compare two `Duration`s.
+/// A constant expression cannot compare two `Duration`s.
 const fn ns(duration: Duration) -> u64 {
     duration.as_nanos() as u64
 }
 
 // Clocks
 
-/// The part of each lease that its holder does not use, because two clocks may run at different rates.
+/// The part of each lease that the leaseholder does not use, because two clocks may run at different rates.
 pub const CLOCK_RATE_MARGIN: f64 = 0.1;
 /// The largest difference between the wall clocks of two machines that counts as skew, and not as a wrong clock.
 ///
-/// For example, the old leader has given a change the time 12:00:05, and the new leader's clock shows 12:00:00. Later
-/// changes must not get earlier times, so the times of files stand still for 5 s, until the new leader's clock has
-/// caught up. A program that detects changes by comparing whole seconds misses the changes during that period.
+/// If a new leader's wall clock is 5 s behind, the times of files stand still for 5 s, because later changes must not
+/// get earlier times. A program that detects changes by comparing whole seconds misses the changes during that period.
 pub const CLOCK_SKEW_NS_MAX: u64 = 10_000_000_000;
 /// A mount with write-behind gives its queued changes their times itself. Such a time may be at most so far ahead of
-/// the leader's clock.
+/// the leader's wall clock.
 pub const CLOCK_AHEAD_NS_MAX: u64 = 2_000_000_000;
 
-// When a queued change has a time ahead of the leader's clock, the difference still counts as skew.
+// Such a time still counts as skew.
 const _: () = assert!(CLOCK_AHEAD_NS_MAX < CLOCK_SKEW_NS_MAX);
 
-/// The part of a lease on which its holder relies.
 const fn usable_ns(lease_ns: u64) -> u64 {
     (lease_ns as f64 * (1.0 - CLOCK_RATE_MARGIN)) as u64
 }
 
 // Elections
 
-/// The time between two heartbeats of a leader.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 /// After each message from its leader, a voter votes for no other node for a fixed time, its *voter lease*. When that
 /// lease has ended, the voter waits for a random time, and then starts an election. This is the shortest random time.
@@ -57,12 +50,10 @@ const ELECTION_NS: u64 = 2 * ns(ELECTION_TIMEOUT_MAX);
 pub const LEADERLESS_TIME: Duration = Duration::from_millis(2500);
 /// How long a node waits for a read index from the leader.
 pub const READ_INDEX_TIME: Duration = Duration::from_secs(5);
-/// After all nodes were stopped, a new leader asks the other nodes how long the cluster was down, and advances the
-/// cluster time by as much. But if the leader has seen a new log entry less than this time ago, it assumes an ordinary
-/// failover, and does not ask.
+/// A new leader that has seen a new log entry less than this time ago assumes an ordinary failover, and does not ask
+/// the other nodes for the downtime.
 pub const DOWNTIME_MIN: Duration = Duration::from_secs(3);
 
-// Even the shortest random time spans more than two heartbeats.
 const _: () = assert!(2 * ns(HEARTBEAT_INTERVAL) < ns(ELECTION_TIMEOUT_MIN));
 const _: () = assert!(ns(ELECTION_TIMEOUT_MIN) < ns(ELECTION_TIMEOUT_MAX));
 // An ordinary election neither sends clients to other nodes, nor outlasts the wait for a read index.
@@ -77,9 +68,9 @@ const _: () = assert!(ns(TICK_INTERVAL) + ELECTION_NS < ns(DOWNTIME_MIN));
 /// How long sent data may stay unacknowledged, or the receive window closed, before the connection is closed
 /// (`TCP_USER_TIMEOUT`). A network or a disk that stalls for ten seconds breaks no connection.
 pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
-/// Replaces [`UNACKNOWLEDGED_MAX`] for the connections that a node opens for votes and heartbeats. These messages are
-/// small, so a live peer accepts them at once. The time is shorter because of a leader that can send but not receive:
-/// its heartbeats prevent the election of another node, until its connections are closed.
+/// Replaces [`UNACKNOWLEDGED_MAX`] for votes and heartbeats, which are small, so a live peer accepts them at once. The
+/// time is shorter because of a leader that can send but not receive: its heartbeats prevent an election until its
+/// connections are closed.
 pub const CONTROL_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(8);
 
 // A leader that cannot receive is replaced before the calls of clients time out.
@@ -93,7 +84,7 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 pub const TRY_TIME: Duration = Duration::from_secs(8);
 /// How often a client asks its node for the list of members. The response also shows that the node is alive.
 pub const ROSTER_INTERVAL: Duration = Duration::from_secs(1);
-/// If that response takes longer than this, the client *probes* all nodes: it tests which of them answer.
+/// If that response takes longer than this, the client probes all nodes.
 pub const ROSTER_LATE_TIME: Duration = Duration::from_millis(150);
 /// How long a node may take to answer a probe.
 pub const PROBE_TIME: Duration = Duration::from_millis(600);
@@ -118,20 +109,18 @@ const _: () = assert!(ELECTION_NS + LEAVE_NS < ns(OUTAGE_TIME));
 const _: () = assert!(ELECTION_NS < ns(MAJORITY_TIMEOUT));
 const _: () = assert!(ELECTION_NS < ns(MAJORITY_TIMEOUT_LONG));
 
-// Leases for reads. The leader grants leases to nodes, and a node grants leases to its mounts. The holder of a lease
-// may answer reads from its own state or cache, because a change becomes visible only after all holders know of it.
+// Leases for reads
 
-/// How long the lease of a node or a mount lasts. If the holder of a lease dies, changes wait for up to this time.
+/// How long the lease of a node or a mount lasts. If a leaseholder dies, changes wait for up to this time.
 pub const LEASE_TIME: Duration = Duration::from_millis(450);
-/// When a lease is this old, its holder asks to extend it.
+/// When a lease is this old, the leaseholder asks to extend it.
 pub const LEASE_RENEW_AFTER: Duration = Duration::from_millis(150);
 /// How long a node may take to answer a client that has a lease.
 pub const LEASED_REQUEST_TIME: Duration = Duration::from_millis(600);
 /// The longest time for which the kernel caches attributes.
 pub const ATTRIBUTE_CACHE_TIME: Duration = Duration::from_millis(100);
-/// A program's thread sleeps while the mount answers its request. If the reply lets the kernel cache attributes for
-/// some time, the kernel counts that time only from when the thread runs again. To allow for that delay, the mount
-/// grants a time that ends this much before the mount's lease.
+/// The kernel counts the cache time of attributes only from when the program's thread runs again. To allow for that
+/// delay, the mount grants a time that ends this much before the mount's lease.
 pub const ATTRIBUTE_SCHEDULING_TIME: Duration = Duration::from_millis(100);
 /// How long a mount remembers that the kernel may have cached an inode's attributes, so that a change invalidates them.
 /// This is far longer than the granted time, because the program's thread may run again very late.
@@ -154,11 +143,10 @@ const _: () = assert!(ns(HEARTBEAT_INTERVAL) + ns(LEASE_TIME) < usable_ns(ns(ELE
 // A mount renews its lease in time, even if its node's lease was already due for renewal when the node granted the
 // mount's lease, and a stalled thread delays the mount.
 const _: () = assert!(2 * ns(LEASE_RENEW_AFTER) + ns(STALLED_THREAD_TIME) < MOUNT_LEASE_NS);
-// A request has enough time to outlast the lease of a dead holder.
+// A request has enough time to outlast the lease of a dead leaseholder.
 const _: () = assert!(ns(LEASE_TIME) < ns(LEASED_REQUEST_TIME));
 // A fresh lease is long enough for a mount to grant the kernel the longest time for attributes.
 const _: () = assert!(ns(ATTRIBUTE_CACHE_TIME) + ns(ATTRIBUTE_SCHEDULING_TIME) < MOUNT_LEASE_NS);
-// A mount remembers cached attributes for several times as long as the lease under which the kernel got them.
 const _: () = assert!(4 * ns(LEASE_TIME) < ns(ATTRIBUTE_RECORD_TIME));
 
 // Distance
@@ -167,7 +155,7 @@ const _: () = assert!(4 * ns(LEASE_TIME) < ns(ATTRIBUTE_RECORD_TIME));
 pub const NEAR_TIME: Duration = Duration::from_millis(10);
 /// The longest round trip between two machines for which keelfs is made.
 pub const ROUND_TRIP_MAX: Duration = Duration::from_millis(150);
-/// Each change waits for all holders of a lease. A far holder returns its lease when it has delayed changes by so much
+/// Each change waits for all leaseholders. A far leaseholder gives up its lease when it has delayed changes by so much
 /// in total, and has not used the lease meanwhile.
 pub const UNUSED_LEASE_COST_MAX: Duration = Duration::from_millis(150);
 
@@ -188,8 +176,7 @@ pub const IDLE_RENEWAL_INTERVAL: Duration = Duration::from_secs(120);
 pub const IDLE_SILENCE_MAX: Duration = Duration::from_secs(150);
 /// How long one renewal may take.
 pub const KEEP_ALIVE_TIME: Duration = Duration::from_nanos(SESSION_TTL_NS / 2);
-/// The longest time without a new log entry while a session or a file can expire soon. If no other entry comes, the
-/// leader proposes a tick.
+/// The longest time without a new log entry while a session or a file can expire soon.
 pub const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// A time of this length without a committed entry is a *break*: clients may have been unable to renew their sessions.
 pub const COMMIT_BREAK_TIME: Duration = Duration::from_secs(5);
@@ -197,7 +184,7 @@ pub const COMMIT_BREAK_TIME: Duration = Duration::from_secs(5);
 /// has committed entries for so long without a break.
 pub const ALL_RENEWED_TIME: Duration = KEEP_ALIVE_INTERVAL.saturating_add(KEEP_ALIVE_TIME);
 /// How long the session of a silent mount lives on, if no other client needs what the session holds. Linux's NFS server
-/// also calls this *courtesy*.
+/// also calls this courtesy.
 pub const COURTESY_NS: u64 = 600_000_000_000;
 
 // A session survives several missed renewals.
@@ -228,8 +215,8 @@ pub const SESSION_CONFIRMED_TIME: Duration = Duration::from_millis(500);
 /// A mount sends no command of a program that was killed. But asking the kernel about that takes time, so the mount
 /// assumes that the program is alive while its request is younger than this.
 pub const CALLER_ALIVE_TIME: Duration = Duration::from_millis(100);
-/// `keelfs lock` runs a program while it holds a lock. If the lock cannot be renewed, timers of the kernel kill both
-/// the program and `keelfs lock` at a deadline. `keelfs lock` itself kills the program this much before that deadline.
+/// If `keelfs lock` cannot renew its lock, timers of the kernel kill it and its program at a deadline. `keelfs lock`
+/// itself kills the program this much before that deadline.
 pub const LOCK_KILL_AHEAD: Duration = Duration::from_millis(150);
 
 /// A sixth of the shortest lifetime of a lock. A holder that cannot renew its lock begins to stop after four sixths of
@@ -241,34 +228,32 @@ const LOCK_SIXTH_NS_MIN: u64 = *SESSION_LIFETIMES_NS.start() / 6;
 const _: () = assert!(2 * ns(KEEP_ALIVE_INTERVAL) <= COMMAND_AGE_NS_MAX);
 // A session that has executed a command so recently cannot have expired since, even with the shortest lifetime.
 const _: () = assert!(ns(SESSION_CONFIRMED_TIME) < *SESSION_LIFETIMES_NS.start());
-// A mount notices that a holder's program was killed well within the last sixth, before another client gets the lock.
+// A mount detects that a holder's program was killed well within the last sixth, before another client gets the lock.
 const _: () = assert!(3 * ns(CALLER_ALIVE_TIME) < LOCK_SIXTH_NS_MIN);
 // `keelfs lock` first asks its program to stop, and kills it only later. A sixth lies between the request and the
 // deadline, so the kill must come less than a sixth before the deadline.
 const _: () = assert!(ns(LOCK_KILL_AHEAD) < LOCK_SIXTH_NS_MIN);
 
-// Delegations for write-behind. A *holder* is a mount that has a delegation. It changes the delegated inodes in its
-// *shadow*, a private copy of them, and queues the changes. If another client needs such an inode, that client's node
-// *recalls* the delegation: the holder must send its queue, and return the inodes.
+// Delegations for write-behind
 
-/// How long other clients wait for a silent holder by default. A holder with a scoped certificate cannot choose more.
+/// How long other clients wait for a silent borrower by default. A borrower with a scoped certificate cannot choose
+/// more.
 pub const DELEGATION_LIFETIME_NS: u64 = 15_000_000_000;
-/// How long a holder may use its shadow without a new confirmation from the cluster. The time counts from when the
-/// holder first sent the last confirmed request. The cluster waits longer than this for a silent holder, so no other
-/// client can have changed the inodes meanwhile.
+/// How long a borrower may use its shadow without a new confirmation from the cluster. The time counts from when the
+/// borrower first sent the last confirmed request.
 pub const SHADOW_VALID_TIME: Duration = Duration::from_secs(2);
-/// A holder returns all inodes after this time. So if a holder dies, it blocks only the inodes that it has just used.
+/// A borrower returns all inodes after this time. So if a borrower dies, it blocks only the inodes that it has just
+/// used.
 pub const DELEGATION_HOLD_TIME: Duration = Duration::from_secs(10);
-/// If a node has not confirmed queued changes after this time, plus the time for sending their data, the holder sends
+/// If a node has not confirmed queued changes after this time, plus the time for sending their data, the borrower sends
 /// them to another node. With each such try, the time doubles, up to [`TRY_TIME`].
 pub const FLUSH_TRY_TIME: Duration = Duration::from_secs(2);
 /// A node recalls no delegation for a request that has less than this time left until its deadline. A prefetch makes
 /// use of that: it is not worth the end of a delegation, so the mount gives it slightly less time than this.
 pub const RECALL_TIME_MIN: Duration = Duration::from_millis(100);
-/// How long one try of a command waits for a recalled delegation to end, before the client must try again. Each try
-/// renews the client's session. So the wait is short, or a session with a short lifetime could expire during it.
+/// How long one try of a command waits for a recalled delegation to end.
 pub const RECALL_TRY_TIME: Duration = Duration::from_millis(400);
-/// Before a node stops, it recalls all delegations. It does not wait for a holder that has been silent for so long.
+/// Before a node stops, it recalls all delegations. It does not wait for a borrower that has been silent for so long.
 pub const BORROWER_SILENT_NS: u64 = 7_000_000_000;
 /// How long a subcommand waits for a mount to send its queue.
 pub const MOUNT_SYNC_TIMEOUT: Duration = Duration::from_secs(35);
@@ -277,18 +262,18 @@ pub const MOUNT_END_TIMEOUT: Duration = Duration::from_secs(40);
 
 const DELEGATION_LIFETIME_NS_MIN: u64 = *DELEGATION_LIFETIMES_NS.start();
 
-// The calls of other clients outlast a dead holder, and then succeed.
+// The calls of other clients outlast a dead borrower, and then succeed.
 const _: () = assert!(DELEGATION_LIFETIME_NS < ns(DEFAULT_TIMEOUT));
 const _: () = assert!(DELEGATION_LIFETIME_NS_MIN <= DELEGATION_LIFETIME_NS);
-// A silent holder stops using its shadow long before it can lose its delegation.
+// A silent borrower stops using its shadow long before it can lose its delegation.
 const _: () = assert!(4 * ns(SHADOW_VALID_TIME) < DELEGATION_LIFETIME_NS_MIN);
-// A holder keeps its delegations through a failover.
+// A borrower keeps its delegations through a failover.
 const _: () = assert!(ns(FLUSH_TRY_TIME) + ELECTION_NS < DELEGATION_LIFETIME_NS_MIN);
 // One try of a command waits long enough to start a recall.
 const _: () = assert!(ns(RECALL_TIME_MIN) < ns(RECALL_TRY_TIME));
-// The next try renews the waiting client's session before that session can expire.
+// Each try renews the waiting client's session. The next try comes before that session can expire.
 const _: () = assert!(ns(RECALL_TRY_TIME) < *SESSION_LIFETIMES_NS.start());
-// A live holder renews its session even while its queue is slow to arrive, so it does not count as silent.
+// A live borrower renews its session even while its queue is slow to arrive, so it does not count as silent.
 const _: () = assert!(ns(KEEP_ALIVE_INTERVAL) < BORROWER_SILENT_NS);
 // A subcommand waits for a mount longer than the mount waits for the cluster by default.
 const _: () = assert!(ns(DEFAULT_TIMEOUT) < ns(MOUNT_SYNC_TIMEOUT));

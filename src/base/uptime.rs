@@ -12,19 +12,16 @@ use std::time::{Duration, Instant};
 /// counts as a sleep.
 const SLEEP_MIN: Duration = Duration::from_millis(10);
 
-/// Detects that this machine has slept.
 #[derive(Debug, Default)]
 pub struct Awake {
     seen: Mutex<SleepSoFar>,
 }
 
-/// What this process has noticed of the machine's sleep.
 #[derive(Debug, Default)]
 struct SleepSoFar {
-    /// How long the machine has slept since it booted.
+    /// Since the boot.
     total: Duration,
-    /// When this process first noticed the last sleep, which is at or after the end of that sleep. `None`: it has
-    /// noticed no sleep.
+    /// When this process first detected the last sleep, which is at or after the end of that sleep.
     woke: Option<Instant>,
 }
 
@@ -38,16 +35,13 @@ impl Awake {
         let total = slept();
         let mut seen = self.seen.lock();
         let has_slept_again = total > seen.total + SLEEP_MIN;
-        // A deliberate bug for the simulation ignores the sleep, so that leases outlast it.
         if has_slept_again && !bugs::is_enabled(Bug::LeaseOutlastsSleep) {
             *seen = SleepSoFar { total, woke: Some(Instant::now()) };
         }
-        // The exact end of the last sleep is unknown. Only a `start` after the sleep was noticed is certainly later.
         seen.woke.is_none_or(|woke| start > woke)
     }
 }
 
-/// The time that this machine has slept since it booted.
 fn slept() -> Duration {
     // The order matters. If the process is delayed between these two readings, only `without_sleep` grows. The result
     // is then too small, so the delay is not mistaken for a sleep.

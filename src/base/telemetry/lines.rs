@@ -1,10 +1,9 @@
-//! Writes the log messages of a server, without ever blocking the server for long.
-//!
-//! *The log* is here the destination of these messages, such as a pipe or a file, and not the Raft log.
+//! Writes the log messages of a server, without ever blocking the server for long. *The log* is here the destination of
+//! these messages.
 //!
 //! A write to a full pipe or a slow disk can take any time, and must not stop heartbeats or requests. So [`Lines`] puts
-//! each line into a queue, and a separate thread writes it. Lines that do not fit into the queue are dropped and
-//! counted. When the queue is empty again, the thread writes a line such as "3 lines were dropped".
+//! each line into a queue, and a separate thread writes it. Lines that do not fit are dropped, and reported when the
+//! queue is empty again.
 
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
@@ -13,10 +12,9 @@ use std::time::Duration;
 
 const QUEUED_BYTES_MAX: usize = 1 << 20;
 /// If no earlier line is waiting, a caller waits up to this time until its line is written. So a message is normally in
-/// the log before the caller continues, and before anybody sees what the caller does next.
+/// the log before anybody sees what the caller does next.
 const LINE_TIME: Duration = Duration::from_millis(5);
-/// How long `flush` waits. The last line of a process says why the process ends, so that line is worth a long wait for
-/// a busy machine or a slow disk.
+/// The last line of a process says why the process ends, so that line is worth a long wait.
 const FLUSH_TIME: Duration = Duration::from_secs(3);
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue { has_thread: false, lines: VecDeque::new(), bytes: 0, dropped: 0 });
@@ -24,7 +22,6 @@ static QUEUE: Mutex<Queue> = Mutex::new(Queue { has_thread: false, lines: VecDeq
 static CHANGED: Condvar = Condvar::new();
 
 struct Queue {
-    /// Whether the thread that writes the lines was started.
     has_thread: bool,
     lines: VecDeque<Vec<u8>>,
     /// The bytes of `lines`, and of the line that is being written.
@@ -33,7 +30,7 @@ struct Queue {
     dropped: u64,
 }
 
-/// The writer of log messages. Each `write` must be one line. Until [`start`], the lines go straight to standard error.
+/// Each `write` must be one line. Until [`start`], the lines go straight to standard error.
 pub struct Lines;
 
 impl Write for Lines {
@@ -65,21 +62,18 @@ impl Write for Lines {
     }
 }
 
-/// Start the thread, which from now on passes the lines to `write`.
+/// Start the thread that passes the lines to `write`.
 pub fn start(write: impl FnMut(&[u8]) -> Result<()> + Send + 'static) {
     let thread = std::thread::Builder::new().name("lines".into()).spawn(move || write_lines(write));
     QUEUE.lock().has_thread = thread.is_ok();
 }
 
-/// The loop of the thread: pass each queued line to `write`, and report the dropped lines.
 fn write_lines(mut write: impl FnMut(&[u8]) -> Result<()>) {
-    // How many of the dropped lines have been reported so far.
     let mut reported = 0;
     loop {
         let mut queue = QUEUE.lock();
         CHANGED.wait_while(&mut queue, |queue| queue.lines.is_empty());
         let line = queue.lines.pop_front().unwrap_or_default();
-        // Report the dropped lines only if this line is the last in the queue, which means that the log has caught up.
         let unreported = if queue.lines.is_empty() { queue.dropped - reported } else { 0 };
         drop(queue);
 
@@ -99,7 +93,6 @@ fn write_lines(mut write: impl FnMut(&[u8]) -> Result<()>) {
     }
 }
 
-/// How many lines this process has dropped.
 pub fn dropped() -> u64 {
     QUEUE.lock().dropped
 }

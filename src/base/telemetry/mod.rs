@@ -1,5 +1,4 @@
-//! What all modules use to report on themselves: `lines` writes log messages, `repeated` limits how often a warning is
-//! logged, `stalls` finds work that blocks all tasks, and `timings` measures operations for the metrics.
+//! What all modules use to report on themselves.
 
 pub mod lines;
 pub mod repeated;

@@ -1,7 +1,7 @@
 //! Keeps repeated warnings from flooding the log.
 //!
 //! The first warning of a kind is logged at once. Later ones of that kind are counted, and logged as one line per
-//! interval: "garbage from port 9 (100 such messages in 10 s)". The intervals grow as long as the warnings continue.
+//! interval. The intervals grow as long as the warnings continue.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -10,7 +10,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The first interval. Each next one is three times as long, up to `INTERVAL_MAX`.
 const INTERVAL: Duration = Duration::from_secs(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// Highest number of kinds that are distinguished at one time. Further ones are treated as one kind.
@@ -18,7 +17,7 @@ const KINDS_MAX: usize = 32;
 /// The kind of those further warnings.
 const OTHERS: &str = "";
 
-/// Logs warnings, and combines those that repeat. Must be used within a tokio runtime.
+/// Must be used within a tokio runtime.
 #[derive(Clone, Default)]
 pub struct Repeated {
     kinds: Arc<Mutex<Kinds>>,
@@ -27,7 +26,7 @@ pub struct Repeated {
 /// The kinds of warnings that were logged recently. For each, one task runs [`log_count`].
 type Kinds = HashMap<String, Pending>;
 
-/// The warnings of one kind that have occurred since the last log line of that kind.
+/// The warnings of one kind since its last log line.
 #[derive(Default)]
 struct Pending {
     count: u64,
@@ -35,8 +34,7 @@ struct Pending {
 }
 
 impl Repeated {
-    /// Log a warning, or only count it if one of its kind was logged recently. `kind` is a text that similar messages
-    /// have in common: for refused connections, for example, the reason without the client's address.
+    /// `kind` is a text that similar messages have in common, such as a reason without the client's address.
     pub fn warn(&self, kind: &str, message: impl Display) {
         let mut kinds = self.kinds.lock();
         let kind = if kinds.len() < KINDS_MAX || kinds.contains_key(kind) { kind } else { OTHERS };
@@ -53,8 +51,7 @@ impl Repeated {
     }
 }
 
-/// After each interval, log how many warnings of this kind were counted. After an interval without any, forget the
-/// kind, so that its next warning is logged at once. The task also ends when the [`Repeated`] has been dropped.
+/// After an interval without warnings, the kind is forgotten, so that its next warning is logged at once.
 async fn log_count(weak_kinds: Weak<Mutex<Kinds>>, kind: String) {
     let mut interval = INTERVAL;
     loop {

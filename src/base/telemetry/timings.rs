@@ -8,30 +8,25 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// The upper bounds of the buckets of a histogram, in microseconds. They range from an answer out of a cache to an
-/// operation that times out. One more bucket, without a bound, counts all slower operations.
+/// The upper bounds of the buckets. One more bucket counts all slower operations.
 const BOUNDS_US: [u64; 14] =
     [10, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 100_000, 500_000, 2_500_000, 10_000_000];
-/// The number of shards. If there are more threads, several threads share a shard.
+/// If there are more threads, several threads share a shard.
 const SHARDS: usize = 16;
 
-/// The counters of several kinds of operations.
 #[derive(Debug)]
 pub struct Timings {
-    /// The name of each kind of operation. A kind is identified by its position in this list.
+    /// A kind of operation is identified by its position in this list.
     names: &'static [&'static str],
     /// The counters of the first shard, one for each name, then those of the second shard, and so on.
     counters: Box<[Counters]>,
 }
 
-/// The counters of one kind of operation in one shard. They are aligned to a pair of cache lines, because processors
-/// fetch cache lines in pairs, and no two shards should share a pair.
+/// The counters of one kind in one shard. Processors fetch cache lines in pairs, and no two shards should share a pair.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Counters {
-    /// How many operations fell into each bucket of [`BOUNDS_US`].
     buckets: [AtomicU64; BOUNDS_US.len() + 1],
-    /// The total time of these operations.
     nanoseconds: AtomicU64,
 }
 
@@ -50,7 +45,6 @@ impl Drop for Running<'_> {
     }
 }
 
-/// What was recorded for one kind of operation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Histogram {
     /// For each bucket: its upper bound in seconds, and the number of its operations. The numbers are not cumulative.
@@ -62,13 +56,13 @@ pub struct Histogram {
 }
 
 impl Timings {
-    /// Counters for the kinds of operations with these names. A kind with an empty name is counted, but not reported.
-    /// Empty names fill the gaps if the numbers of the kinds are given, as those of FUSE requests are by the kernel.
+    /// A kind with an empty name is counted, but not reported. Empty names fill the gaps if the numbers of the kinds
+    /// are given, as those of FUSE requests are by the kernel.
     pub fn new(names: &'static [&'static str]) -> Timings {
         Timings { names, counters: std::iter::repeat_with(Counters::default).take(SHARDS * names.len()).collect() }
     }
 
-    /// Count an operation that took `time`. `kind` is the position of its name; any other number is ignored.
+    /// `kind` is the position of a name; any other number is ignored.
     pub fn record(&self, kind: usize, time: Duration) {
         let own_shard = self.counters.chunks(self.names.len()).nth(shard_of_thread());
         let Some(counters) = own_shard.and_then(|shard| shard.get(kind)) else { return };
@@ -78,18 +72,15 @@ impl Timings {
         counters.nanoseconds.fetch_add(nanoseconds, Relaxed);
     }
 
-    /// Begin an operation. It is counted when the returned value is dropped.
     pub fn begin(&self, kind: usize) -> Running<'_> {
         Running { timings: self, kind, begun: Instant::now() }
     }
 
-    /// The histogram of each kind of operation that has a name.
     pub fn histograms(&self) -> impl Iterator<Item = (&'static str, Histogram)> {
         let named = self.names.iter().enumerate().filter(|(_, name)| !name.is_empty());
         named.map(|(kind, name)| (*name, self.histogram(kind)))
     }
 
-    /// Add up the counters of one kind in all shards.
     fn histogram(&self, kind: usize) -> Histogram {
         let mut counts = [0; BOUNDS_US.len() + 1];
         let mut nanoseconds = 0;
@@ -106,7 +97,6 @@ impl Timings {
     }
 }
 
-/// The number of the current thread's shard. Threads get the shards in turn.
 fn shard_of_thread() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
