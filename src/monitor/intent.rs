@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_whole_purpose_of_a_session_makes_it_a_intent() {
+    fn only_the_whole_purpose_of_a_session_makes_it_an_intent() {
         let intent = |purpose: &str| Intent::parse(&format!("keel1, process 7, {purpose}"));
         assert_eq!(intent("shutdown of node 12"), Some(Intent::Node(12)));
         assert_eq!(intent("shutdown of mounts"), Some(Intent::Mounts(None)));

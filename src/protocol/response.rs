@@ -108,8 +108,7 @@ impl Response {
         Ok(received.restored_from(&message.body))
     }
 
-    /// The cluster time in the body of a response to a command. `None` for other responses, and while some node runs a
-    /// release that does not know [`TimelySubmit`](crate::TimelySubmit).
+    /// The cluster time in the body of a response to a command. `None` for other responses.
     pub fn time(&self, body: &[u8]) -> Option<ClusterTime> {
         if !matches!(self, Response::Submitted(_) | Response::Outcome(_) | Response::NotLeader { .. }) {
             return None;

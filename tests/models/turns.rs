@@ -176,7 +176,7 @@ impl Model {
         if world.intents.contains(&at) && matches!(step, None | Some(Step::ReadIntents)) {
             let mut next = world.clone();
             next.intents.retain(|other| *other != at);
-            events.push((format!("{at}: its notice expires"), next));
+            events.push((format!("{at}: its intent expires"), next));
         }
         if machine.node == Node::Killed {
             let mut next = world.clone();

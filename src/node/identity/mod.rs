@@ -8,6 +8,7 @@
 //! reserve         1 MiB, released so that a node can start on a full disk
 //! ledger          which certificates were issued by invitation, used and revoked
 //! witness         empty; only a witness has it
+//! fenced          why the node must not start again, if its state has diverged
 //! superseded      why the node must not start again, if `keelfs recover` has replaced its cluster
 //! old-TIME/       the files of a node that this one has replaced, until the administrator deletes them
 //! log/            the log; created by `init`, so that a missing one means lost data and not a new node

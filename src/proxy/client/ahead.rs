@@ -25,7 +25,7 @@ pub(crate) type Fetch = Shared<BoxFuture<'static, ()>>;
 
 /// The sequential readers of one proxy.
 pub(crate) struct ReadAhead {
-    /// The most bytes ahead of each reader. All readers together use at most a quarter of the cache.
+    /// The most bytes ahead of each reader. Together, they use at most a quarter of the cache's first size.
     bytes_max: u64,
     /// The readers, the most recently active one last.
     readers: Mutex<VecDeque<SequentialReader>>,

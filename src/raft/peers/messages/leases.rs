@@ -8,7 +8,7 @@ use std::time::Duration;
 /// A node reports what it has heard, and asks for a lease or returns it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LeaseRequest {
-    /// A number that tells the sender's process from earlier and later processes of the same node.
+    /// A number that changes with each start of the sender, and with each lease that it returns.
     pub run: u64,
     /// The leader's term, as the sender knows it.
     pub term: u64,
