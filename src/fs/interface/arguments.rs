@@ -4,7 +4,6 @@ use super::types::{Ino, LogIndex, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The type of the inode that [`Command::Make`](crate::Command::Make) creates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NewNode {
     File,
@@ -27,11 +26,11 @@ pub enum RenameMode {
     Whiteout,
 }
 
-/// The precondition of [`Command::Put`](crate::Command::Put), which creates a file or replaces its content.
+/// The precondition of [`Command::Put`](crate::Command::Put).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expected {
     Anything,
-    /// The file must have this version. Version 0 means that the name must be free.
+    /// Version 0 means that the name must be free.
     Version(LogIndex),
 }
 
@@ -44,8 +43,7 @@ pub enum ExpiryChange {
     After {
         ns: u64,
     },
-    /// A wall-clock time, in seconds since 1970. Deadlines are cluster times, so the state machine converts this time
-    /// when it applies the entry. It uses the wall-clock time that the leader has put into the entry.
+    /// A wall-clock time. The state machine converts it to a cluster time when it applies the entry.
     At {
         unix_seconds: i64,
     },
@@ -63,15 +61,12 @@ pub enum ExpiryChange {
 pub enum AllocateMode {
     /// Mode 0: the file grows to include the range.
     Extend,
-    /// `FALLOC_FL_KEEP_SIZE`.
     KeepSize,
-    /// `FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE`.
     PunchHole,
-    /// `FALLOC_FL_ZERO_RANGE`, with or without `FALLOC_FL_KEEP_SIZE`.
-    ZeroRange { keep_size: bool },
-    /// `FALLOC_FL_COLLAPSE_RANGE`.
+    ZeroRange {
+        keep_size: bool,
+    },
     Collapse,
-    /// `FALLOC_FL_INSERT_RANGE`.
     Insert,
 }
 
@@ -97,23 +92,17 @@ pub struct AttributeChanges {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum XattrMode {
     Any,
-    /// The attribute must not exist yet.
     Create,
-    /// The attribute must exist.
     Replace,
 }
 
-/// The two access control lists that an inode may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AclKind {
-    /// Controls access to the inode.
     Access,
-    /// Only on a directory: the list that new inodes in the directory inherit.
     Default,
 }
 
 impl AclKind {
-    /// The kind of list that is stored in the attribute `name`; `None` for all other attributes.
     pub fn named(name: &[u8]) -> Option<AclKind> {
         [AclKind::Access, AclKind::Default].into_iter().find(|kind| kind.name() == name)
     }
@@ -127,16 +116,16 @@ impl AclKind {
     }
 }
 
-/// Owner of a lock within a session. POSIX locks and flocks never conflict with each other (`flock(2)`, section NOTES).
+/// The *owner* of a lock within a session: the kernel's number for a process or an open file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LockOwner {
-    /// `fcntl(2)` and open file description locks. The number is the kernel's lock owner.
+    /// `fcntl(2)` and open file description locks.
     Posix(u64),
-    /// `flock(2)`. The number is the kernel's lock owner; the range is the whole file.
+    /// `flock(2)`. The range is the whole file.
     Flock(u64),
 }
 
-/// A session's request for a lock, which waits until a conflicting lock is released.
+/// A session's waiting request for a lock.
 pub type LockWait = (Ino, LockOwner, LockRange);
 
 /// The bytes `start..=end`. `end` is `u64::MAX` for a range without an end.

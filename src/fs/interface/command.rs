@@ -1,9 +1,9 @@
 //! Commands: every change that can be made to the state, as plain data.
 //!
-//! A command that removes or replaces a name can name the inode that its proposer saw there. If the name refers to
-//! another inode when the command is applied, the command is refused with
-//! [`Refusal::Raced`](crate::Refusal::Raced). The data bytes of a command (its *body*) are stored beside it; the
-//! command holds only their length.
+//! The file data of a command, its *body*, is stored beside it in the log entry; the command holds only its length.
+//!
+//! A command that removes or replaces a name can name the inode that its proposer saw there, and is refused with
+//! [`Refusal::Raced`](crate::Refusal::Raced) if it finds another one. `None` skips the comparison.
 
 use super::activity::MountProfile;
 use super::arguments::{
@@ -25,21 +25,18 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 /// A command and what is needed to execute it exactly once (Ongaro's thesis, section 6.3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// The session that sends the request. `SessionId(0)` stands for no session. It is used for
-    /// [`Command::OpenSession`], and for the commands that nodes propose, such as [`Command::Expire`].
+    /// `SessionId(0)` for [`Command::OpenSession`], and for the commands that nodes propose.
     pub session: SessionId,
-    /// The number of the request within its session. A retry has the same number, and gets the stored reply.
+    /// A retry has the same number, and gets the stored reply.
     pub sequence: Sequence,
-    /// The lowest sequence number for which the client still awaits a reply. Each earlier request has got its reply, or
-    /// the client has abandoned it. So the state machine deletes the stored replies to the earlier requests, and no
-    /// longer executes those requests.
+    /// The lowest sequence number for which the client still awaits a reply. The state machine deletes the replies to
+    /// earlier requests, and no longer executes those requests.
     pub first_outstanding: Sequence,
     pub credentials: Credentials,
     pub command: Command,
 }
 
 impl Request {
-    /// A request outside any session.
     pub fn sessionless(command: Command) -> Request {
         Request {
             session: SessionId(0),
@@ -51,28 +48,23 @@ impl Request {
     }
 }
 
-/// A change of the state.
+/// A change of the state. New variants must be added at the end.
 ///
-/// A command is encoded by the position of its variant, so new variants must be added at the end. The oldest commands
-/// are grouped by subject. Each later group has the commands that one format of the state has added.
-///
-/// A name such as `user.keelfs.ttl` in a comment is the extended attribute by which programs request the command.
+/// A name such as `user.keelfs.ttl` in a comment is the virtual attribute by which programs request the command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     // --- sessions and time
-    /// Open a session. `label` is shown to users; it names the client's node and process.
+    /// `label` is shown to users; it names the client's node and process.
     OpenSession {
         label: String,
     },
-    /// Keep the session alive. `closed` lists orphans (inodes without a name) that no program of the session has open.
-    /// An orphan is deleted when no session may have it open any more.
+    /// `closed` lists orphans that no program of the session has open.
     KeepAlive {
         closed: Vec<Ino>,
     },
-    /// End the session of this request. That releases its locks and its orphans, and deletes its ephemeral files.
     CloseSession,
-    /// Proposed by the leader: end a session that has been silent for longer than its lifetime. `last_seen` is the time
-    /// of its last request, as the leader saw it. The command has no effect if the session has been active since.
+    /// Proposed by the leader: end a session that has been silent for longer than its lifetime. Has no effect if the
+    /// session has been active since `last_seen`.
     EndSession {
         session: SessionId,
         last_seen: ClusterTime,
@@ -95,19 +87,16 @@ pub enum Command {
         mode: u32,
         umask: u32,
     },
-    /// Give the inode a further name.
     Link {
         ino: Ino,
         parent: Ino,
         name: Name,
     },
-    /// Remove a name of a file. `expected` is the inode that the proposer saw at the name; `None` skips the comparison.
     Unlink {
         parent: Ino,
         name: Name,
         expected: Option<Ino>,
     },
-    /// Remove an empty directory. `expected` is as in `Unlink`.
     RemoveDirectory {
         parent: Ino,
         name: Name,
@@ -117,15 +106,13 @@ pub enum Command {
         from: Location,
         to: Location,
         mode: RenameMode,
-        /// The inode that the proposer saw at `from`. `None` skips the comparison.
+        /// The inode that the proposer saw at `from`.
         moved: Option<Ino>,
-        /// What the proposer saw at `to`. `Some(Some(ino))`: that inode. `Some(None)`: the name was free. `None`: the
-        /// comparison is skipped.
+        /// What the proposer saw at `to`. `Some(None)`: the name was free.
         replaced: Option<Option<Ino>>,
     },
 
     // --- contents
-    /// Write the body at `offset`.
     Write {
         ino: Ino,
         offset: u64,
@@ -199,12 +186,12 @@ pub enum Command {
         ino: Ino,
         version: Option<LogIndex>,
     },
-    /// `user.keelfs.ttl` and `user.keelfs.expires`: change the deadline at which the inode expires.
+    /// `user.keelfs.ttl` and `user.keelfs.expires`.
     SetExpiry {
         ino: Ino,
         expiry: ExpiryChange,
     },
-    /// `user.keelfs.default-ttl`: new files in this directory expire after so many nanoseconds. `None` clears that.
+    /// `user.keelfs.default-ttl`: new files in this directory expire after `ttl_ns`. `None` clears that.
     SetDefaultTtl {
         ino: Ino,
         ttl_ns: Option<u64>,
@@ -216,9 +203,8 @@ pub enum Command {
     },
 
     // --- locks
-    /// Acquire, convert or (with `LockMode::Unlock`) release a lock on a range. If `wait` is set and another lock
-    /// conflicts, the request is queued, and the reply is `Waiting`. The client can then ask with
-    /// [`Query::LockStanding`](crate::Query::LockStanding) whether it has got the lock.
+    /// Acquire, convert or release a lock. If `wait` is set and another lock conflicts, the request is queued, and the
+    /// reply is `Waiting`.
     Lock {
         ino: Ino,
         owner: LockOwner,
@@ -233,27 +219,24 @@ pub enum Command {
         owner: LockOwner,
         range: LockRange,
     },
-    /// Release all locks that this owner of the session holds on the inode.
     ReleaseOwner {
         ino: Ino,
         owner: LockOwner,
     },
 
     // --- nodes
-    /// Change the cluster's records about its nodes. Only nodes send this command, without a session.
+    /// Only nodes send this command, without a session.
     Node(NodeCommand),
 
     // --- since format 3
-    /// Create a regular file without a name, for `O_TMPFILE`. The file is deleted with the session of this request or
-    /// when the session closes the file, unless it was given a name. The file gets no entry in `parent`, but inherits
-    /// from that directory as with `Make`, and the umask applies in the same way.
+    /// Create a regular file without a name, for `O_TMPFILE`. The file inherits from `parent` as with `Make`.
     MakeNameless {
         parent: Ino,
         mode: u32,
         umask: u32,
     },
-    /// As `Link`, but the inode may be without a name. This is meant for a file from `MakeNameless`, but the state
-    /// machine also accepts a deleted file. The proposer must check that the inode is not a deleted one.
+    /// As `Link`, but the inode may be without a name. The proposer must check that it is a file from `MakeNameless`,
+    /// because the state machine also accepts a deleted file.
     LinkNameless {
         ino: Ino,
         parent: Ino,
@@ -261,16 +244,13 @@ pub enum Command {
     },
 
     // --- since format 5
-    /// `user.keelfs.quota`: limit what is below a directory. Only for root. A quota without limits removes it.
+    /// `user.keelfs.quota`. Only for root. A quota without limits removes it.
     SetQuota {
         ino: Ino,
         quota: Quota,
     },
     /// Exchange the entries and the attributes of `directory` with those of its subdirectory `inner`. Only the entry
-    /// for `inner` itself, which has the name `name`, stays in `directory`.
-    ///
-    /// A tree that was prepared in `inner` thus replaces the old tree in one step. Unlike a rename, this also works for
-    /// the root, and `directory` stays the same inode for the programs that use it.
+    /// `name` for `inner` itself stays in `directory`.
     ExchangeEntries {
         directory: Ino,
         name: Name,
@@ -285,28 +265,24 @@ pub enum Command {
         offset: u64,
         length: u32,
     },
-    /// One step of a restore. Only for root.
+    /// Only for root.
     Restore(RestoreStep),
 
     // --- since format 7
-    /// Set how long the session of this request may be idle, in nanoseconds.
+    /// Set how long the session of this request may be idle.
     SetLifetime {
         ns: u64,
     },
-    /// Programs have closed these files after changing them. The command changes no file, but tells watchers such as
-    /// `keelfs watch` about the closes.
+    /// Tell watchers that programs have closed these files after changing them.
     Closed {
         inodes: Vec<Ino>,
     },
-    /// Store the body as a *piece*: a file without a name, which a later command of this session, such as
-    /// `Transaction`, makes part of a file's content.
+    /// Store the body as a piece, for a later command of this session.
     Stage {
         length: u32,
     },
-    /// Execute several steps together, or none. The reply is `Committed` or `Aborted`.
-    ///
-    /// The transaction may be refused as `Raced` if its files have changed since its pieces were staged.
-    /// [`Transaction::spares`] explains why, and how the client then succeeds.
+    /// The reply is `Committed` or `Aborted`. The transaction may also be refused as `Raced`; see
+    /// [`Transaction::spares`].
     Transaction(Box<Transaction>),
 
     // --- since format 8
@@ -327,46 +303,40 @@ pub enum Command {
     Barrier,
 
     // --- since format 9
-    /// The next item from the queue of a client with write-behind.
     Queued(Queued),
-    /// Ask the client that holds a delegation to return it. A node proposes this when a query needs a delegated inode.
+    /// A node proposes this when a query needs a delegated inode.
     Recall(Blocked),
 
     // --- since format 10
     Snapshot(SnapshotCommand),
 
     // --- since format 11
-    /// An earlier session of this client has ended with a delegation, so its queued changes are lost. The client
-    /// reports how many there were.
+    /// Report how many queued changes were lost when an earlier session of this client ended.
     ReportLoss {
         session: SessionId,
         changes: u32,
     },
 
     // --- since format 12
-    /// Proposed by the leader: defragment a part of a file. Nothing changes that a client can see.
+    /// Proposed by the leader. Nothing changes that a client can see.
     Rewrite(Rewrite),
 
     // --- since format 13
-    /// Mark the session of this request as that of a mount. Such a session may outlive its lifetime when the mount is
-    /// silent, as long as no other client needs what the session holds, such as a lock.
+    /// Mark the session of this request as that of a mount, which gets courtesy.
     RegisterMount(MountProfile),
-    /// A mount reports the programs that have lost a lock or changes. `fenced` lists all programs whose calls the mount
-    /// now refuses for that reason. `restarted` lists the programs that the mount has restarted since its last report.
+    /// A mount reports all programs that it fences now, and those that it has restarted since its last report.
     ReportPrograms {
         fenced: Vec<HitProgram>,
         restarted: Vec<HitProgram>,
     },
 
     // --- since format 15
-    /// `user.keelfs.default-ttl` in the form `1h inside`: the directory becomes a folder for temporary files. A file
-    /// that is created below it or moved there expires after `ttl_ns` nanoseconds, unless the file is moved out of the
-    /// folder.
+    /// `user.keelfs.default-ttl` in the form `1h inside`: the directory becomes a folder for temporary files.
     SetInsideTtl {
         ino: Ino,
         ttl_ns: u64,
     },
-    /// As `Replace`, but the new content is not a body. It is that of these pieces, which `Stage` has stored.
+    /// As `Replace`, with the content of these pieces instead of a body.
     ReplaceStaged {
         ino: Ino,
         expected: LogIndex,
@@ -389,13 +359,9 @@ pub enum Command {
 }
 
 /// One item of the queue of a client with write-behind. It becomes one log entry.
-///
-/// Such a client first gets a delegation of some inodes. It then executes commands on its private copy of these inodes,
-/// the *shadow*, and sends the commands to the cluster later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queued {
-    /// The position in the queue. The numbers of a session are consecutive, so that the state machine can execute the
-    /// items once, and in order.
+    /// The numbers of a session are consecutive, so that the state machine can execute the items once, and in order.
     pub number: u64,
     pub step: QueuedStep,
 }
@@ -404,12 +370,9 @@ pub struct Queued {
 pub enum QueuedStep {
     /// Begin a delegation, or add inodes to it.
     Grant(Grant),
-    /// Execute these changes. The body of the entry contains their bodies, one after the other.
-    ///
-    /// The changes may give a new version to only one file. A new version is the index of the entry, and no two files
-    /// may share a version.
+    /// The body of the entry contains the bodies of these changes, one after the other. The changes may give a new
+    /// version to only one file.
     Changes(Vec<Change>),
-    /// End the delegation.
     Return,
 }
 
@@ -431,11 +394,9 @@ fn encode_nested<S: Serializer>(command: &Command, serializer: S) -> Result<S::O
     serializer.serialize_bytes(&encoded)
 }
 
-/// Decode the command of a [`Change`].
-///
-/// A `Queued` command contains commands. So a malformed message could nest `Queued` so deeply that the decoder's stack
-/// overflows. To prevent that, `Queued` is refused before it is decoded, and so are all later variants, none of which
-/// can be queued. The last variant before `Queued` is `Barrier`.
+/// A `Queued` command contains commands, so a malformed message could nest it until the decoder's stack overflows.
+/// Therefore `Queued` is refused before it is decoded, and so are all later variants, none of which can be queued. The
+/// last variant before `Queued` is `Barrier`.
 fn decode_nested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Command, D::Error> {
     let encoded = Bytes::deserialize(deserializer)?;
     let last_allowed = codec::encode("change", &Command::Barrier).map_err(de::Error::custom)?;

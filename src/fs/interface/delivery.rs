@@ -5,36 +5,29 @@
 use super::command::Command;
 use IfLate::{Harmful, Harmless, UndoesLocks};
 
-/// The properties of a command that matter for sending it.
 pub struct Delivery {
     pub if_late: IfLate,
-    /// The effect of the command ends with its session, as a lock does. If the session has ended, a retry of such a
-    /// command must fail. It must not get the stored reply of the first execution, which would claim that the effect
-    /// still holds.
+    /// The effect of the command ends with its session, as a lock does. A retry after that end must fail, because the
+    /// stored reply would claim that the effect still holds.
     pub ends_with_session: bool,
     /// The command is a compare-and-swap or a transaction. That has two consequences:
     ///
-    /// * A program repeats its update after a refusal, so a refusal must mean that the update was not made.
-    ///   `NoSuchInode` does not prove that for a retry: the first attempt may have succeeded, and the file may since
-    ///   have left the directory to which the client's certificate is scoped. So if an earlier attempt may have been
-    ///   executed, the client reports an unknown result instead of that refusal.
-    /// * The command's own mount must be told about its events. The kernel normally raises the inotify events for the
-    ///   changes through that mount. But a program requests this command by setting an extended attribute, so the
-    ///   kernel does not know which files have changed.
+    /// * A program repeats its update after a refusal, so a refusal must mean that the update was not made. For a
+    ///   retry, `NoSuchInode` does not prove that: the file may have left the client's scope after a successful first
+    ///   attempt. The client then reports an unknown result.
+    /// * The command's own mount must be told about its events. The kernel sees only that an extended attribute is set,
+    ///   and so does not raise the inotify events for the changed files.
     pub is_swap: bool,
 }
 
-/// What a command does if it is *late*: if it is executed after its caller has given up, as after a long delay in the
-/// network.
+/// What a command does if it is executed after its caller has given up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum IfLate {
-    /// A late execution does no harm, so the leader accepts the command however old it is.
+    /// The leader accepts the command however old it is.
     Harmless,
-    /// A late execution would make a change that the caller no longer expects.
     Harmful,
-    /// As `Harmful`, and the command may also undo a later lock command of the same program. For example, a late unlock
-    /// would release a lock that the program has acquired since. So before a client sends a command of this kind, it
-    /// makes sure that the commands that it has given up cannot be executed afterwards.
+    /// As `Harmful`, and the command may also undo a later lock command, as a late unlock would. So before a client
+    /// sends such a command, it makes sure that the commands that it has given up cannot be executed afterwards.
     UndoesLocks,
 }
 

@@ -1,8 +1,4 @@
-//! The properties of a command that are known without executing it.
-//!
-//! Many parts of keelfs must know something about every command: caches need the inodes that it changes, a leader with
-//! full disks whether it takes space, and so on. [`Command::describe`] is one table with all these properties. For
-//! example, a `Write` needs the right to write, changes one inode, carries file data, and takes space.
+//! The properties of a command that are known without executing it, in one table: [`Command::describe`].
 //!
 //! No property has a default, so a new command compiles only when all its properties are decided. The properties for
 //! write-behind are in `queueing.rs`, and those for sending are in `delivery.rs`.
@@ -28,33 +24,25 @@ use Operands::{AtLeast, Only};
 use Payload::{Body, NoBody};
 use Senders::{Nodes, Readers, Writers};
 
-/// The properties of one command.
 pub(crate) struct Description<'a> {
-    /// The oldest format that has the command. A *format* is a version of the state, and of the rules by which entries
-    /// are applied.
+    /// The oldest format that has the command.
     pub format: u32,
     pub senders: Senders,
-    /// The inodes and names that the command uses. They decide which cached answers the command outdates. If one of
-    /// them is *delegated*, which means reserved for a client with write-behind, that client may first have to give it
-    /// back.
+    /// The inodes and names that the command uses. They decide what the command touches, and which delegations it
+    /// recalls.
     pub operands: Vec<Operand<'a>>,
-    /// The command may also change inodes or names that are not among its operands, and only the state tells which.
-    /// For example, `CloseSession` deletes the ephemeral files of the session.
+    /// The command may also change objects that only the state can name, as `CloseSession` does.
     pub touches_more: bool,
-    /// The length of the command's *body*, the file data that travels with it, in bytes.
     pub body_length: u64,
-    /// The command can add data, inodes or attributes, so it is refused while the disks are full.
+    /// See [`Command::grows`].
     pub grows: bool,
     pub cost: Cost<'a>,
     pub event: ImpliedEvent,
 }
 
-/// Who may send a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Senders {
-    /// Only nodes, and no client.
     Nodes,
-    /// Clients that may write.
     Writers,
     /// All clients, even those that may only read: they need a session, and may take shared locks.
     Readers,
@@ -67,8 +55,8 @@ pub(crate) enum Operand<'a> {
     Inode(Ino),
     /// The command changes the name, its directory, and the inode at the name.
     Name(Ino, &'a Name),
-    /// The command changes the inode, and may remove all its names, now or later, as an expiry does. So it also
-    /// concerns the directories of these names.
+    /// The command changes the inode, and may remove all its names, now or later. So it also concerns their
+    /// directories.
     WithDirectories(Ino),
     /// The command changes the directory in a way that affects everything below it, as a new quota does.
     Tree(Ino),
@@ -76,72 +64,64 @@ pub(crate) enum Operand<'a> {
     Read(Ino),
     /// A check of a transaction reads the inode at the name.
     CheckedName(Ino, &'a Name),
-    /// The command may delete this *orphan*, an inode without a name.
+    /// The command may delete this orphan.
     Released(Ino),
-    /// The command does not change the inode, but only reports an event about it to watchers.
+    /// The command only reports an event about the inode.
     Mentioned(Ino),
     /// The command asks to delegate the inode to the sender's session.
     Granted(Ino),
 }
 
-/// What the time to apply a command depends on. `queries/cost.rs` evaluates a cost in a given state.
+/// What the time to apply a command depends on.
 #[derive(Clone, Copy)]
 pub(crate) enum Cost<'a> {
-    /// The work is small, whatever the state.
     Cheap,
-    /// The work grows with the number of extents in a range of a file.
-    Extents { ino: Ino, offset: u64, length: u64 },
-    /// The work grows with the number of extents of the file at this name.
+    /// The number of extents in a range of a file.
+    Extents {
+        ino: Ino,
+        offset: u64,
+        length: u64,
+    },
+    /// The number of extents of the file at this name.
     ExtentsAt(Ino, &'a Name),
-    /// A rename from the first location to the second. If it moves a directory out of a folder for temporary files, the
-    /// files below the directory lose their deadlines, so the work grows with their number.
+    /// A rename. If it moves a directory out of a folder for temporary files, all files below lose their deadlines.
     Move(&'a Location, &'a Location),
-    /// The work grows with the number of locks on the inode.
+    /// The number of locks on the inode.
     Locks(Ino),
-    /// The command contains a list with so many items.
+    /// The length of a list in the command.
     Items(usize),
-    /// The work may be large.
     Costly,
 }
 
-/// The event that watchers such as `keelfs watch` get whenever a command of this kind succeeds. Events that depend on
-/// what the command finds, such as `Create` and `Remove`, are not listed here: the code that executes it records them.
+/// The event that each success of such a command has. Events that depend on what the command finds are recorded by the
+/// code that executes it.
 #[derive(Clone, Copy)]
 pub(crate) enum ImpliedEvent {
     NoEvent,
-    /// An `Attributes` event of this inode.
     AttributesOf(Ino),
-    /// A `Close` event, which says that the content is complete, for the file whose attributes are in the reply.
+    /// For the file whose attributes are in the reply.
     Close,
 }
 
 /// The operands of a command, and whether they are all that the command touches.
 enum Operands<List> {
     Only(List),
-    /// The state decides what else the command touches.
     AtLeast(List),
 }
 
-/// Whether a command has a body.
 enum Payload {
     NoBody,
-    /// The length of the body, in bytes.
     Body(u32),
 }
 
-/// Whether a command can take more space; see [`Command::grows`].
+/// See [`Command::grows`].
 enum Increase {
     NoGrowth,
     Grows,
-    /// The command takes more space unless its body is empty.
     GrowsByBody,
 }
 
-/// Build one row of the table. `since(7, …)` describes a command that exists since format 7, and `since(FORMAT_MIN, …)`
-/// one that exists in every format. The rows use the variants of the enums above without the names of their types.
-///
-/// The arguments after `format` say who may send the command, which inodes and names it uses, whether it has a body,
-/// whether it takes space, what its work depends on, and which event it implies.
+/// Build one row of the table. `since(7, …)` describes a command that exists since format 7.
 fn since<'a>(
     format: u32,
     senders: Senders,
@@ -227,7 +207,6 @@ impl Command {
                 since(FORMAT_MIN, Writers, Only([Inode(*from), Inode(*to)]), NoBody, Grows, Costly, NoEvent)
             }
             Command::SetAttributes { ino, changes } => {
-                // A truncation removes the extents from the new size on.
                 let cost = match changes.size {
                     Some(size) => Cost::Extents { ino: *ino, offset: size, length: u64::MAX },
                     None => Cheap,
@@ -235,9 +214,8 @@ impl Command {
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, cost, NoEvent)
             }
             Command::SetXattr { ino, name, .. } => {
-                // Each nightly backup is recorded in an attribute of the root. Without that record, the next backup
-                // could not be incremental. So the record does not count as growth, and full disks do not refuse it.
-                // That is safe, because the total size of one inode's attributes is limited.
+                // Without the record of a nightly backup, the next backup could not be incremental, so full disks must
+                // not refuse the record. That is safe, because the size of one inode's attributes is limited.
                 let is_record = *ino == Ino::ROOT && name.starts_with(NIGHTLY_RECORD_PREFIX.as_bytes());
                 let growth = if is_record { NoGrowth } else { Grows };
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, AttributesOf(*ino))
@@ -267,7 +245,6 @@ impl Command {
             Command::CancelLock { ino, .. } | Command::ReleaseOwner { ino, .. } => {
                 since(FORMAT_MIN, Readers, Only([Read(*ino)]), NoBody, NoGrowth, Cost::Locks(*ino), NoEvent)
             }
-            // The new file inherits from the directory, but gets no name in it. So the directory is only read.
             Command::MakeNameless { parent, .. } => {
                 since(3, Writers, Only([Read(*parent)]), NoBody, Grows, Cheap, NoEvent)
             }
@@ -294,7 +271,7 @@ impl Command {
             }
             Command::Stage { length } => since(7, Writers, Only([]), Body(*length), GrowsByBody, Cheap, NoEvent),
             Command::Transaction(transaction) => transaction.describe(),
-            // The content is stored already, in the source file, and the command removes that file.
+            // The content is stored already, in the source file.
             Command::PutFile { parent, source: (source_name, _), name, expiry, .. } => {
                 let operands = Only([Name(*parent, source_name), Name(*parent, name)]);
                 since(expiry.format().max(8), Writers, operands, NoBody, NoGrowth, Costly, Close)
@@ -313,12 +290,11 @@ impl Command {
                 };
                 since(format, Nodes, Only([]), NoBody, NoGrowth, Cheap, NoEvent)
             }
-            // A rewrite only defragments a file, so it has no operand: it ends no delegation and outdates no answer. It
-            // does not count as growth although it has a body, because it lets the nodes free larger old bodies.
+            // A rewrite has no operand, because it ends no delegation and outdates no answer. It does not count as
+            // growth, because it lets the nodes free larger old bodies.
             Command::Rewrite(rewrite) => {
                 since(REWRITES_FORMAT, Nodes, Only([]), Body(rewrite.length()), NoGrowth, Costly, NoEvent)
             }
-            // The operand `Ino::SNAPSHOTS` is no real inode. It stands for all cached answers about snapshots.
             Command::Snapshot(command) => {
                 let senders = command.senders();
                 since(SNAPSHOTS_FORMAT, senders, Only([Inode(Ino::SNAPSHOTS)]), NoBody, NoGrowth, Costly, NoEvent)
@@ -330,8 +306,7 @@ impl Command {
             Command::SetUnchangedTtl { ino, .. } => {
                 since(UNCHANGED_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, AttributesOf(*ino))
             }
-            // The content is stored already, in the *pieces*: files without a name, which `Stage` has created. They are
-            // operands because the command deletes them.
+            // The content is stored already, in the pieces. They are operands because the command deletes them.
             Command::ReplaceStaged { ino, pieces, .. } => {
                 let operands = Only(pieces.iter().chain([ino]).copied().map(Inode));
                 since(UPDATES_FORMAT, Writers, operands, NoBody, NoGrowth, Costly, Close)
@@ -342,7 +317,7 @@ impl Command {
         }
     }
 
-    /// The oldest state format that has this command. The command may be proposed only once the state has that format.
+    /// The command may be proposed only once the state has this format.
     pub fn format(&self) -> u32 {
         self.describe().format
     }
@@ -352,25 +327,21 @@ impl Command {
         self.format() > FORMAT_MIN
     }
 
-    /// Length of the command's body in bytes; 0 if it has none.
     pub fn body_length(&self) -> u64 {
         self.describe().body_length
     }
 
     /// Whether the command can add data, inodes or attributes. Leaders refuse such commands while disks are full.
-    /// Commands that only change, remove or unlock, and those that keep sessions alive, remain possible.
     pub fn grows(&self) -> bool {
         self.describe().grows
     }
 
-    /// Whether only nodes may send this command.
     pub fn is_for_nodes(&self) -> bool {
         self.describe().senders == Nodes
     }
 }
 
 impl ExpiryChange {
-    /// The oldest format in which a command may contain this change of a deadline.
     fn format(&self) -> u32 {
         match self {
             ExpiryChange::Keep | ExpiryChange::Clear | ExpiryChange::After { .. } | ExpiryChange::At { .. } => {
@@ -463,8 +434,7 @@ impl Transaction {
 }
 
 impl Queued {
-    /// Describe an entry from the queue of a client with write-behind. Such an entry never counts as growth: programs
-    /// have already been told that its changes have succeeded, so full disks must not refuse it.
+    /// A queued entry never counts as growth: programs have already been told that its changes have succeeded.
     fn describe(&self) -> Description<'_> {
         let mut operands = Vec::new();
         let mut body_length = 0_u64;
@@ -480,8 +450,7 @@ impl Queued {
                     operands.extend(description.operands);
                     body_length = body_length.saturating_add(description.body_length);
                 }
-                // No single `Cost` can describe a list of commands. `State::may_take_long` evaluates the cost of each
-                // change instead, and never reads this placeholder.
+                // A placeholder: `State::may_take_long` evaluates the cost of each change instead.
                 Cheap
             }
         };
@@ -498,7 +467,6 @@ impl Queued {
     }
 }
 
-/// The operand for a name that a command changes.
 fn changed(at: &Location) -> Operand<'_> {
     Operand::Name(at.parent, &at.name)
 }

@@ -1,4 +1,4 @@
-//! Events: what an entry of the log has changed, by path. `keelfs watch` prints them.
+//! An *event* says what an entry of the log has changed, by path. `keelfs watch` prints events.
 //!
 //! For example, `mv /a/x /b/y` produces one `Rename` event with both paths. A watcher of `/a` gets that event as a
 //! `Remove` of `/x`, and a watcher of `/b` as a `Create` of `/y`. All replicas compute the same events.
@@ -7,20 +7,17 @@ use super::types::{FileKind, Ino, LogIndex};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// An estimate of the bytes that an event takes in memory or in a message, without its paths: the size of the struct,
-/// plus a rough margin.
+/// A rough size of an event without its paths.
 const EVENT_BYTES: usize = size_of::<Event>().saturating_add(32);
 
 /// One change of one inode, at one of its paths.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// The entry that has made the change.
     pub index: LogIndex,
     pub kind: EventKind,
-    /// Where the change has happened. For a rename, this is the new name.
+    /// For a rename, this is the new name.
     pub site: Site,
     pub ino: Ino,
-    /// The type of the inode.
     pub file: FileKind,
     /// The version of the inode after the change.
     pub version: LogIndex,
@@ -47,14 +44,12 @@ pub enum EventKind {
 /// Where a name was at the time of an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Site {
-    /// The directory that contained the name.
     pub directory: Ino,
     /// The path has a slash before each name, so the path of the root is empty.
     pub path: Bytes,
 }
 
-/// The part of `path` that follows `top`: for `/a/x` and the top `/a`, that is `/x`. `None` if `path` is not at or
-/// below `top`. All these paths have the form of [`Site::path`].
+/// The part of `path` that follows `top`, such as `/x` for `/a/x` and `/a`. All paths have the form of [`Site::path`].
 pub fn path_below<'a>(path: &'a [u8], top: &[u8]) -> Option<&'a [u8]> {
     path.strip_prefix(top).filter(|rest| matches!(rest.first(), None | Some(b'/')))
 }
@@ -62,14 +57,12 @@ pub fn path_below<'a>(path: &'a [u8], top: &[u8]) -> Option<&'a [u8]> {
 impl Site {
     pub const ROOT: Site = Site { directory: Ino::ROOT, path: Bytes::new() };
 
-    /// This site with its path relative to `top`. `None` if the site is not at or below `top`.
     fn below(&self, top: &[u8]) -> Option<Site> {
         path_below(&self.path, top).map(|rest| Site { directory: self.directory, path: self.path.slice_ref(rest) })
     }
 }
 
 impl Event {
-    /// The event which says that anything in the whole tree may have changed.
     pub fn rescan(index: LogIndex) -> Event {
         Event {
             index,
@@ -96,8 +89,7 @@ impl Event {
         self.sites().fold(EVENT_BYTES, |sum, site| sum.saturating_add(site.path.len()))
     }
 
-    /// Whether anything below the paths of this event may have moved or changed. That is certain for the rename of a
-    /// directory, and a watcher must assume it for the rescan of a directory.
+    /// Whether anything below the paths of this event may have moved or changed.
     pub fn moves_subtree(&self) -> bool {
         self.file == FileKind::Directory && matches!(self.kind, EventKind::Rename { .. } | EventKind::Rescan)
     }
@@ -106,24 +98,20 @@ impl Event {
     /// relative to `top`, and reveal nothing about the rest of the tree.
     pub fn show_below(&self, top: &[u8], shown: &mut Vec<Event>) {
         let with = |kind, site| Event { kind, site, ..*self };
-        // Each site is `None` if it is outside the watched directory. Only a rename has an old site.
         let old_site = self.renamed_from().and_then(|from| from.below(top));
         let site = self.site.below(top);
 
         match (old_site, site) {
-            // A rename within the watched directory.
             (Some(from), Some(site)) => shown.push(with(EventKind::Rename { from }, site)),
-            // A rename out of the watched directory. If the rename has replaced an inode at its new name (`deleted`),
-            // that inode was outside the watched directory, so the watcher must not learn of it.
+            // An inode that the rename has replaced (`deleted`) was outside, so the watcher must not learn of it.
             (Some(from), None) => shown.push(Event { deleted: None, ..with(EventKind::Remove, from) }),
-            // A rename into the watched directory. If a directory arrives, the watcher does not know what is in it.
+            // If a directory arrives, the watcher does not know what is in it.
             (None, Some(site)) if self.renamed_from().is_some() => {
                 shown.push(with(EventKind::Create, site.clone()));
                 if self.moves_subtree() {
                     shown.push(with(EventKind::Rescan, site));
                 }
             }
-            // Any other event within the watched directory.
             (None, Some(site)) => shown.push(with(self.kind.clone(), site)),
             // An event elsewhere matters only if it renames or rescans a directory above the watched one.
             (None, None) => {

@@ -1,8 +1,5 @@
-//! The interface of the state machine, as plain data: basic types, commands, replies, queries, events, and the
-//! syntax of the extended attributes `user.keelfs.*`.
-//!
-//! Clients, nodes and the log all use these types. For example, a mount sends a `Request` with a `Command`, the log
-//! stores the request, and the state machine returns an `Outcome`. Nothing here reads or changes a state.
+//! The interface of the state machine, as plain data. Clients, nodes and the log all use these types, and nothing here
+//! reads or changes a state.
 //!
 //! Fields and variants are encoded by their position, and old logs must stay readable. So their order never changes,
 //! and a new variant goes to the end of its enum.

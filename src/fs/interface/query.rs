@@ -10,36 +10,34 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Programs see the holes of a file only in whole blocks of this size, in bytes, as on ext4. The state knows each hole
-/// to the byte, but some programs do not expect that: given exact holes, qemu-img and tar make damaged copies.
+/// Programs see holes only in whole blocks of this size, as on ext4. Given exact holes, qemu-img and tar make damaged
+/// copies.
 pub const HOLE_BLOCK_BYTES: u64 = 4096;
 
-/// A read of the state. `State::answer` reads a single state, so every answer is consistent in itself.
+/// A read of a single state, so every answer is consistent in itself.
 ///
-/// In the comment of each query, the arrow points to the variant of [`Answer`] that it returns. Queries and answers are
-/// encoded by their position, so add new ones at the end.
+/// The arrow in each comment points to the variant of [`Answer`] that the query returns. Add new queries and answers at
+/// the end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(test, derive(strum::IntoStaticStr, strum::VariantNames))]
 pub enum Query {
     /// → [`Answer::Attributes`]
     Lookup { parent: Ino, name: Name },
-    /// Walk `path` from the root without following symlinks. Components are separated by `/`. → [`Answer::Attributes`]
+    /// Walk `path` from the root without following symlinks. → [`Answer::Attributes`]
     Resolve { path: Bytes },
     /// → [`Answer::Attributes`]
     Attributes { ino: Ino },
-    /// Attributes of the parent directory; the root is its own parent. → [`Answer::Attributes`]
+    /// The root is its own parent. → [`Answer::Attributes`]
     Parent { ino: Ino },
     /// → [`Answer::Bytes`]
     ReadLink { ino: Ino },
-    /// One page of a listing. Each entry of a directory has a *cookie*, a number that it keeps as long as it exists; a
-    /// new entry gets a higher one. The page has at most `limit` entries, those with the lowest cookies above `after`.
-    /// → [`Answer::Directory`]
+    /// At most `limit` entries, those with the lowest cookies above `after`. → [`Answer::Directory`]
     ReadDirectory { ino: Ino, after: u64, limit: u32 },
-    /// An extended attribute, stored or computed (`user.keelfs.*`), as `getfattr` shows it. → [`Answer::Bytes`]
+    /// A stored or a virtual attribute. → [`Answer::Bytes`]
     Xattr { ino: Ino, name: Bytes },
     /// Names of the stored attributes, each followed by NUL as in `listxattr(2)`. → [`Answer::Bytes`]
     ListXattrs { ino: Ino },
-    /// Where in the log the bytes of this range are stored. → [`Answer::Content`]
+    /// → [`Answer::Content`]
     Content { ino: Ino, offset: u64, length: u64 },
     /// The next offset with data, or the next offset without data if `hole` is set. Unlike [`Query::EmptyBlock`], this
     /// finds holes of any size. → [`Answer::Offset`]
@@ -54,42 +52,38 @@ pub enum Query {
     // --- added later: nodes of the first releases cannot decode the following queries
     /// At most `limit` sessions above `after`, in order. → [`Answer::Sessions`]
     Sessions { after: SessionId, limit: u32 },
-    /// One page of the held and the requested locks at or below the directory `under`. The page begins after the inode
-    /// `after`. It ends with the inode at which `limit` locks are reached, and has all locks of that inode even beyond
-    /// the limit. → [`Answer::Locks`]
+    /// One page of the held and the requested locks at or below `under`, after the inode `after`. The page ends with
+    /// all locks of the inode at which `limit` is reached. → [`Answer::Locks`]
     Locks { under: Ino, after: Ino, limit: u32 },
-    /// The totals for `statfs(2)`, and what quotas leave at this inode. → [`Answer::Space`]
+    /// → [`Answer::Space`]
     Space { ino: Ino },
-    /// One page of the quotas at or below the directory `below`, in the order of their inodes. The page begins after
-    /// the inode `after`, and has at most `limit` quotas. → [`Answer::Quotas`]
+    /// At most `limit` quotas at or below `below`, in the order of their inodes, after the inode `after`. →
+    /// [`Answer::Quotas`]
     Quotas { below: Ino, after: Ino, limit: u32 },
-    /// What a backup needs to know about an inode, besides its attributes and its content. → [`Answer::Details`]
+    /// → [`Answer::Details`]
     Details { ino: Ino },
     /// One path of an inode, with a slash before each name; empty for the root. → [`Answer::Bytes`]
     Path { ino: Ino },
     /// → [`Answer::Delegations`]
     Delegations,
-    /// The snapshots that contain the directory `ino`, oldest first. A snapshot counts only if `ino` was at or below
-    /// the directory `within` when the snapshot was taken. A client with a scoped certificate thus sees no snapshot
-    /// from a time when `ino` was outside its scope. → [`Answer::Snapshots`]
+    /// The snapshots in which the directory `ino` is at or below `within`, oldest first. A client with a scoped
+    /// certificate thus sees no snapshot from a time when `ino` was outside its scope. → [`Answer::Snapshots`]
     Snapshots { ino: Ino, within: Ino },
     /// → [`Answer::SnapshotSizes`]
     SnapshotSizes,
     /// → [`Answer::SnapshotSettings`]
     SnapshotSettings,
-    /// One page of the differences below two directories, of which at least one is in a snapshot. `from` is the inode
-    /// with which the page begins, and how many of that inode's names are listed already. To get the next page, pass
-    /// [`Differences::next`] of the previous answer as `from`. → [`Answer::Differences`]
+    /// One page of the differences below two directories, of which at least one is in a snapshot. To get the next page,
+    /// pass [`Differences::next`] as `from`. → [`Answer::Differences`]
     Differences { old: Ino, new: Ino, from: (Ino, u32) },
-    /// The cases in which a mount with write-behind may have lost changes. → [`Answer::Losses`]
+    /// → [`Answer::Losses`]
     Losses,
     /// `SEEK_HOLE`: the next offset in a [block](HOLE_BLOCK_BYTES) without any data. → [`Answer::Offset`]
     EmptyBlock { ino: Ino, offset: u64 },
-    /// The path of an empty directory that hides snapshots, so that the user can be advised to remove it. Mounts show
-    /// snapshots under the name `.snapshots`, so a real directory of that name hides them. Refused with `NoSuchName` if
-    /// there is no such empty directory, or no snapshot. → [`Answer::Bytes`]
+    /// The path of an empty, real directory `.snapshots`, which hides the snapshots that mounts show under that name.
+    /// Refused with `NoSuchName` if there is no such directory, or no snapshot. → [`Answer::Bytes`]
     HiddenSnapshots,
-    /// The programs that mounts have fenced or restarted after an outage. → [`Answer::Incidents`]
+    /// → [`Answer::Incidents`]
     Incidents,
 }
 
@@ -128,7 +122,6 @@ impl Query {
         }
     }
 
-    /// As [`Query::inode_mut`], for reading.
     pub fn inode(&self) -> Option<Ino> {
         self.clone().inode_mut().copied()
     }
@@ -143,7 +136,6 @@ impl Query {
     }
 }
 
-/// The result of a [`Query`]. Each query says which variant it returns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     Attributes(Attributes),
@@ -184,8 +176,7 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// Apply `change` to the attributes in this answer: those of the one inode, or of each entry of a listing. Callers
-    /// use this to translate inode numbers, for example from those within a snapshot's tree to those that clients see.
+    /// Apply `change` to the attributes of the one inode, or of each entry of a listing.
     pub fn map_attributes(mut self, change: impl Fn(Attributes) -> Attributes) -> Answer {
         match &mut self {
             Answer::Attributes(found) => *found = change(*found),
@@ -194,8 +185,7 @@ impl Answer {
                     entry.attributes = change(entry.attributes);
                 }
             }
-            // Each item of this list has the attributes of a directory in one snapshot, and already has its inode number
-            // in that snapshot.
+            // Each item already has its inode number in its snapshot.
             Answer::Snapshots(_) => {}
             Answer::Bytes(_)
             | Answer::Content(_)
@@ -222,24 +212,23 @@ impl Answer {
 /// What a copy of an inode needs, beside its attributes and its content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Details {
-    /// All extended attributes with their values, in the form in which they can be set on the copy: the stored
-    /// attributes, the expiry, the default expiry and the quota.
+    /// All extended attributes, in the form in which they can be set on the copy: the stored ones, the expiry, the
+    /// default expiry and the quota.
     pub xattrs: Vec<(Bytes, Bytes)>,
-    /// For a directory, the index of the last entry that has moved it. A move changes the paths of everything below the
-    /// directory, so an incremental backup counts all of that as changed by this entry.
+    /// For a directory, the last entry that has moved it. An incremental backup counts everything below as changed by
+    /// this entry.
     pub moved: LogIndex,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryEntry {
     pub name: Name,
-    /// The position of the entry in listings of its directory.
     pub cookie: u64,
     pub attributes: Attributes,
 }
 
-/// Where the bytes of a range of a file are stored. The pieces are in order, and cover the range without gaps. If the
-/// range goes beyond the end of the file, they stop there.
+/// Where the bytes of a range of a file are stored. The pieces are in order, and cover the range without gaps, up to
+/// the end of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
     /// The version and the size of the whole file.
@@ -248,7 +237,6 @@ pub struct Content {
     pub pieces: Vec<Piece>,
 }
 
-/// A part of a [`Content`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Piece {
     Hole {
@@ -290,24 +278,22 @@ pub struct Usage {
     pub bytes: u64,
 }
 
-/// A client that is connected to the cluster, and what it holds. The numbers of files are exact up to
+/// A connected client, and what it holds. The numbers of files are exact up to
 /// [`SESSION_FILES_COUNTED_MAX`](keelfs_base::limits::SESSION_FILES_COUNTED_MAX).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionEntry {
     pub session: SessionId,
     /// The client's description of its machine, process and purpose.
     pub label: String,
-    /// Cluster time since its last request, in nanoseconds.
+    /// Cluster time since its last request.
     pub idle_ns: u64,
     /// The number of files on which the client holds a lock or waits for one.
     pub locked: u32,
-    /// The number of files that are removed when the session ends.
     pub ephemeral: u32,
-    /// The number of files without a name that the client may still have open.
+    /// The number of orphans that the session keeps.
     pub nameless: u32,
 }
 
-/// An inode with all its locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedFile {
     pub ino: Ino,
@@ -335,14 +321,12 @@ pub struct Space {
     pub files: Option<Allowance>,
 }
 
-/// A limit of a quota, and how much of the limit is unused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allowance {
     pub limit: u64,
     pub available: u64,
 }
 
-/// A quota, and how much of it is used.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaUse {
     pub ino: Ino,

@@ -1,15 +1,8 @@
-//! The properties of a query that are known without answering it.
+//! The properties of a query that are known without answering it, in one table: [`Query::describe`]. No property has a
+//! default, so a new query compiles only when all its properties are decided.
 //!
-//! Before a node answers a query, it must know three things: whether the work may take long, how much memory to reserve
-//! for the answer, and which inodes the query reads. If one of these inodes is delegated to a mount with write-behind,
-//! the node first *recalls* the delegation, so that the mount sends its queued changes.
-//!
-//! [`Query::describe`] is one table with these properties, and with a fourth: whether nodes of all releases can decode
-//! the query. No property has a default, so a new query compiles only when all its properties are decided.
-//!
-//! The table does not say which queries a mount can answer by itself. `State::dependencies` lists the queries that a
-//! mount may cache, and `Shadow::answer` those that it answers for its delegated inodes. A new query need not be added
-//! there, because a mount sends all other queries to a node.
+//! `State::dependencies` lists the queries that a mount may cache, and `Shadow::answer` those that a shadow answers. A
+//! new query need not be added there, because a mount sends all other queries to a node.
 
 use super::query::Query;
 use super::types::{Ino, Name};
@@ -32,15 +25,12 @@ const SESSION_BYTES: usize = SESSION_LABEL_BYTES_MAX + ITEM_BYTES;
 /// One quota: a path of full length, and numbers.
 const QUOTA_BYTES: usize = PATH_BYTES_MAX + 64;
 
-/// The largest answer to `Locks`. A page ends only after a whole inode, so it may exceed its limit of entries by all
-/// the locks of one inode.
+/// A page ends only after a whole inode, so it may exceed its limit by all the locks of one inode.
 const LOCKS_BYTES: usize = LOCK_ANSWER_PATH_BYTES_MAX + (LOCK_ANSWER_ENTRIES_MAX + LOCKS_PER_INODE_MAX) * ITEM_BYTES;
 /// The largest list of snapshots or schedules. A snapshot has two names, its own and its schedule's, and attributes.
 const SNAPSHOTS_BYTES: usize = SNAPSHOTS_MAX * 2 * ENTRY_BYTES;
-/// The largest answer to `Differences`.
 const DIFFERENCES_BYTES: usize = DIFFERENCES_ANSWER_PATH_BYTES_MAX + DIFFERENCES_ANSWER_STEPS_MAX * ITEM_BYTES;
 
-/// The properties of one query.
 pub(crate) struct QueryDescription<'a> {
     origin: Origin,
     cost: QueryCost,
@@ -48,47 +38,39 @@ pub(crate) struct QueryDescription<'a> {
     pub needs: Needs<'a>,
 }
 
-/// Which release has introduced a query.
 enum Origin {
     FirstRelease,
     /// Every new query has this origin.
     LaterRelease,
 }
 
-/// Whether answering a query may take more than a few milliseconds.
 enum QueryCost {
     Cheap,
     Costly,
 }
 
-/// The memory that a node reserves for an answer.
 enum AnswerSize {
-    /// The answer is too small to need a reservation.
     Small,
-    /// At most so many bytes.
     AtMost(usize),
 }
 
-/// The inodes whose queued changes the answer must contain. If one of them is delegated to a mount, the node first
-/// recalls the delegation.
+/// The inodes whose queued changes the answer must contain. The node first recalls their delegations.
 pub(crate) enum Needs<'a> {
-    /// The query recalls nothing, so its answer may lack queued changes. For example, the lists of locks and quotas do
-    /// not wait for a recall, because an operator needs them most when a mount with a delegation hangs.
+    /// The answer may lack queued changes. For example, an operator needs the lists of locks and quotas most when a
+    /// borrower hangs.
     Nothing,
     Inode(Ino),
-    /// The inode, and its parent directory.
     WithParent(Ino),
     /// The inode at this name, or the directory if the name is free.
     Name(Ino, &'a Name),
-    /// The inode at which the walk of this path ends, and each directory that the walk leaves by `..`. For `/a/b/../c`,
-    /// these are `b` and `c`. The directories above them, here `a` and the root, are not needed, because no queued
-    /// change can move or remove such a directory.
+    /// The inode at which the walk of this path ends, and each directory that the walk leaves by `..`.
+    /// `State::deepest_on` says why these suffice.
     Path(&'a [u8]),
     /// The directory, and the entries in the answer.
     Listing(Ino),
 }
 
-/// Build one row of the table. For example, `since(FirstRelease, …)` describes a query that all releases know.
+/// Build one row of the table.
 fn since(origin: Origin, cost: QueryCost, size: AnswerSize, needs: Needs<'_>) -> QueryDescription<'_> {
     QueryDescription { origin, cost, size, needs }
 }
@@ -98,8 +80,7 @@ impl Query {
         match self {
             Query::Lookup { parent, name } => since(FirstRelease, Cheap, Small, Needs::Name(*parent, name)),
             Query::Resolve { path } => {
-                // The walk takes a step for each name in the path, and does not refuse a path that is longer than
-                // `PATH_BYTES_MAX`. Only such a path can take long.
+                // The walk does not refuse a path that is longer than `PATH_BYTES_MAX`.
                 let cost = if path.len() > PATH_BYTES_MAX { Costly } else { Cheap };
                 since(FirstRelease, cost, Small, Needs::Path(path))
             }
@@ -108,8 +89,7 @@ impl Query {
             | Query::TestLock { ino, .. }
             | Query::LockStanding { ino, .. } => since(FirstRelease, Cheap, Small, Needs::Inode(*ino)),
             Query::Parent { ino } => since(FirstRelease, Cheap, Small, Needs::WithParent(*ino)),
-            // A snapshot hides some entries, such as files that expire. A listing there may skip any number of them,
-            // and so is costly, however few entries the client asks for.
+            // A listing in a snapshot may skip any number of hidden entries, whatever its limit.
             Query::ReadDirectory { ino, limit, .. } => {
                 let cost = if ino.snapshot().is_some() { Costly } else { Cheap };
                 let size = AtMost(list_bytes(*limit, DIRECTORY_ANSWER_ENTRIES_MAX, ENTRY_BYTES));
@@ -117,8 +97,7 @@ impl Query {
             }
             Query::Xattr { ino, .. } => since(FirstRelease, Cheap, AtMost(XATTR_VALUE_BYTES_MAX), Needs::Inode(*ino)),
             Query::ListXattrs { ino } => since(FirstRelease, Cheap, AtMost(XATTRS_BYTES_MAX), Needs::Inode(*ino)),
-            // This answer can be large, but it needs no reserved memory, because it is never sent to a client. It lists
-            // where the bytes of a file are, and the node uses it only to read those bytes.
+            // This answer can be large, but it is never sent to a client: the node uses it only to read the bytes.
             Query::Content { ino, .. } => since(FirstRelease, Costly, Small, Needs::Inode(*ino)),
             Query::Seek { ino, hole, .. } => {
                 // To find a hole, the search may have to pass many adjacent extents.
@@ -151,8 +130,7 @@ impl Query {
         }
     }
 
-    /// Whether the answer may take more than a few milliseconds: its work grows with the depth of the tree, or with the
-    /// number of extents, sessions, locks or quotas.
+    /// Whether the answer may take more than a few milliseconds.
     pub fn may_take_long(&self) -> bool {
         matches!(self.describe().cost, Costly)
     }
@@ -171,7 +149,6 @@ impl Query {
     }
 }
 
-/// The size of a list with as many items as the client asks for (`limit`), but at most `items_max`.
 fn list_bytes(limit: u32, items_max: usize, item_bytes: usize) -> usize {
     (limit as usize).min(items_max).saturating_mul(item_bytes)
 }

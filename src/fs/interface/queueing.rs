@@ -1,43 +1,30 @@
-//! Which commands a client that writes behind may queue, and what it must know about them.
+//! Which commands a client with write-behind may queue, and what it must know about them.
 //!
-//! A client with write-behind gets a *delegation*: the sole right to change some inodes. It then queues its commands on
-//! these inodes, and reports success to the program before the cluster has executed them. So it may queue only commands
-//! whose result it can predict. For example, it can queue a `Write` to a delegated file, but not a request that waits
-//! for a lock.
-//!
-//! The client and the cluster both decide by [`Command::queueing`]. No property has a default, so each new command
-//! needs a decision.
+//! The client reports success before the cluster has executed a command, so it may queue only commands whose result it
+//! can predict. The client and the cluster both decide by [`Command::queueing`].
 
 use super::arguments::{NewNode, RenameMode};
 use super::command::Command;
 use super::types::{Ino, Location};
 
-/// The properties of a command that may be queued.
 pub(crate) struct Queueing<'a> {
-    /// The command creates an inode, and so takes one of the inode numbers that the cluster has reserved for the
-    /// client.
+    /// The command creates an inode, and so takes one of the client's reserved inode numbers.
     pub creates: bool,
     pub versions: Versions<'a>,
-    /// The command may charge more to a quota than the delegation has reserved. Such a command is not queued if a
-    /// directory above its inodes has a quota.
-    ///
-    /// A quota must never refuse a queued command. So a delegation reserves a part of each such quota, enough for the
-    /// data that a queue carries. But a link, a move to another directory, or an `Allocate` carries no data, and can
-    /// still charge any number of bytes.
+    /// The command is not queued if a directory above its inodes has a quota. A delegation reserves enough of each
+    /// quota for the data that a queue carries. But a link, a move to another directory, or an `Allocate` carries no
+    /// data, and can still charge any number of bytes.
     pub may_exceed_reserve: bool,
     pub exception: Option<Exception<'a>>,
 }
 
 /// The file to which a command may give a new version.
 ///
-/// No two regular files may have the same version, so that the version in a compare-and-swap identifies one content.
-/// But a version is the index of a log entry, and the client sends several queued commands in one entry. So the
-/// commands in one entry may give a new version to only one regular file.
+/// A version is the index of a log entry, and no two regular files may have the same version. So all queued commands in
+/// one entry may give a new version to only one regular file.
 pub(crate) enum Versions<'a> {
     Nothing,
-    /// The file that the command creates.
     NewFile,
-    /// The file whose content the command changes.
     Content(Ino),
     /// The file that a rename moves. It gets a new version only if it replaces another file.
     Replacement {
@@ -48,21 +35,20 @@ pub(crate) enum Versions<'a> {
 
 /// A situation in which a command cannot be queued, although its kind can.
 pub(crate) enum Exception<'a> {
-    /// A rename is not queued if a directory is at this name. The client does not know all directories above the
-    /// target, so it could not tell whether the directory would be moved into itself.
+    /// A rename of a directory. The client does not know all directories above the target, so it could not tell whether
+    /// the directory would be moved into itself.
     Directory(&'a Location),
-    /// A link is not queued if this file would get more names than a delegated file may have.
+    /// A link that would give this file more names than a borrowed file may have.
     ManyNames(Ino),
-    /// The creation of a file without a name is not queued if the client's certificate is limited to one directory.
+    /// The creation of a file without a name, by a client whose certificate is scoped to a directory.
     ///
-    /// The client could not read that file later. The file has no path to show that it lies within the directory, so a
-    /// node allows access only after it has seen the client use the file. The node does not see a queued creation.
+    /// The client could not read that file later. A node allows access to a file without a path only after it has seen
+    /// the client use the file, and the node does not see a queued creation.
     ScopedCertificate,
 }
 
 impl Command {
-    /// The properties that matter for queueing this command. `None`: the command is never queued, so the program waits
-    /// until the cluster has executed it.
+    /// `None`: the command is never queued.
     pub(crate) fn queueing(&self) -> Option<Queueing<'_>> {
         Some(match self {
             Command::Make { node, .. } => Queueing {

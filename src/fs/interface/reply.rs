@@ -1,30 +1,23 @@
-//! Results of commands. The state machine computes them, so all replicas return the same reply or refusal, and a
-//! request that is retried gets the result of its first execution.
-//!
-//! A node can also refuse a command without proposing it, for example as invalid. [`Refusal::NoSpace`] and
-//! [`Refusal::ReadOnly`] arise only in that way.
-//!
-//! "Since format N" names the version of the state's format that has introduced a refusal.
+//! Results of commands. The state machine computes them, so all replicas return the same reply or refusal. A node can
+//! also refuse a command without proposing it, for example as invalid.
 
 use super::delegation::Blocked;
 use super::snapshot::Shortage;
 use super::types::{Attributes, LogIndex, SessionId};
 use serde::{Deserialize, Serialize};
 
-/// Result of applying a request.
 pub type Outcome = Result<Reply, Refusal>;
 
-/// The result of a command that was not refused. All replies but [`Reply::Aborted`] mean that it was executed.
+/// All replies but [`Reply::Aborted`] mean that the command was executed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     Done,
-    /// The session that `OpenSession` has opened.
     Session(SessionId),
     /// Attributes of the inode that was created, linked or changed, after the command.
     Attributes(Attributes),
     /// Number of bytes that `CopyRange` copied.
     Copied(u64),
-    /// The lock is held. `generation` is the fencing token: it rises with every exclusive grant.
+    /// `generation` is the fencing token.
     Locked {
         generation: u64,
     },
@@ -36,12 +29,12 @@ pub enum Reply {
     Committed {
         /// The entry that has done so.
         index: LogIndex,
-        /// One item for each step of a transaction: the version of the file at the name that the step has written or
-        /// renamed to, after the whole transaction. The item is 0 if there is no such file, as for a removal.
+        /// For each step of a transaction, the final version of the file at the name that the step has written or
+        /// renamed to. 0 if there is no such file, as for a removal.
         versions: Vec<LogIndex>,
     },
-    /// A transaction has failed, and has changed nothing. `position` tells which check or step has failed: it counts
-    /// through all checks, and then through the steps.
+    /// A transaction has failed, and has changed nothing. `position` counts through all checks, and then through the
+    /// steps.
     Aborted {
         position: u32,
         why: Refusal,
@@ -71,8 +64,7 @@ pub enum Refusal {
     TooManyLinks,
     #[error("the file would be too large")]
     FileTooLarge,
-    /// The state machine itself never returns this, because the free space differs between replicas. The leader returns
-    /// it instead of proposing the command.
+    /// The free space differs between replicas, so only the leader returns this, instead of proposing the command.
     #[error("no space left")]
     NoSpace,
     #[error("invalid argument")]
@@ -87,7 +79,6 @@ pub enum Refusal {
     XattrTooLarge,
     #[error("the attributes of this inode are full")]
     XattrsFull,
-    /// A conditional command, such as a compare-and-swap, expected another version than the file's `current` one.
     #[error("the version is {}, not the expected one", current.0)]
     VersionMismatch { current: LogIndex },
     #[error("another owner holds a conflicting lock")]
@@ -103,8 +94,7 @@ pub enum Refusal {
     /// been.
     #[error("the session has ended")]
     SessionEnded,
-    /// This is a delayed copy of a request. A later request of the session has declared that the client no longer
-    /// awaits this one (`Request::first_outstanding`). The command was not executed now.
+    /// A delayed copy of a request below `Request::first_outstanding`. The command was not executed now.
     #[error("the client has abandoned the request")]
     GivenUp,
     #[error("too many sessions")]
@@ -113,23 +103,21 @@ pub enum Refusal {
     TooManyOutstanding,
     #[error("not supported")]
     Unsupported,
-    /// The state machine itself never returns this. A node returns it to a client whose certificate allows only
-    /// reading.
+    /// Only a node returns this, never the state machine.
     #[error("the certificate of this client may only read")]
     ReadOnly,
-    /// A directory has a quota, and the command would exceed it. Since format 5.
+    /// Since format 5.
     #[error("a quota would be exceeded")]
     QuotaExceeded,
-    /// The request needs an inode that is delegated to another client. No client gets this refusal: the client's node
-    /// waits for the end of the delegation, and then the same request can be executed. Since format 9.
+    /// No client gets this refusal: its node waits for the end of the delegation, and then the same request can be
+    /// executed. Since format 9.
     #[error("the inode is delegated to a client with write-behind")]
     Delegated(Blocked),
-    /// No further snapshot can be taken. Since format 10.
+    /// Since format 10.
     #[error("{0}")]
     NoSnapshot(Shortage),
     /// As `SessionEnded`, but it is certain that no copy of the request has had a lasting effect. The cluster can know
-    /// that only for a mount that has sent `RegisterMount`: it keeps the replies of such a session after its end. Since
-    /// format 13.
+    /// that only for a registered mount. Since format 13.
     #[error("the session has ended before the request")]
     SessionEndedBefore,
 }
@@ -139,8 +127,8 @@ pub enum Refusal {
 impl Refusal {
     /// An exchange or a merge of directories would take too long for one entry.
     pub const TOO_MUCH_WORK: Refusal = Refusal::TooManyLinks;
-    /// The cluster has refused a change from the queue of a client with write-behind, in this request or an earlier one
-    /// (see [`Defect`](crate::Defect)). The rest of that queue cannot be executed.
+    /// The cluster has refused a queued change, in this request or an earlier one. The rest of the queue cannot be
+    /// executed.
     pub const BROKEN_QUEUE: Refusal = Refusal::Invalid;
     /// A rename or a link would let a file escape the expiry of its new place, or bring an expiry to a place without
     /// one. Only a copy can have the new name. Since format 18.

@@ -1,12 +1,8 @@
-//! The command that defragments a part of a file.
-//!
-//! The leader reads the data of several extents, and proposes a [`Rewrite`] with that data as its body. The file then
-//! refers to the new body, so that the old bodies can be freed. `commands/rewrite.rs` applies the command.
+//! The command that defragments a part of a file. `commands/rewrite.rs` has the rules.
 
 use super::types::{Ino, LogIndex};
 use serde::{Deserialize, Serialize};
 
-/// The first format of the state that has rewrites.
 pub const REWRITES_FORMAT: u32 = 12;
 
 /// Moves extents of a file into the body of this entry. The body has the bytes of `extents`, one after the other.
@@ -16,8 +12,8 @@ pub struct Rewrite {
     pub extents: Vec<CopiedExtent>,
 }
 
-/// An extent whose data the leader has copied into the new body. A client may overwrite the range before the rewrite is
-/// applied. So the command says where the data was, and only the bytes that are still there are moved.
+/// An extent whose data the leader has copied into the new body. Only the bytes that no client has overwritten since
+/// are moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedExtent {
     /// The offset of the extent in the file.
@@ -37,7 +33,6 @@ impl Rewrite {
 }
 
 impl CopiedExtent {
-    /// The offset in the file at which the extent ends.
     pub(crate) fn end(&self) -> u64 {
         self.start.saturating_add(self.length.into())
     }

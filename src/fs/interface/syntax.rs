@@ -1,13 +1,9 @@
-//! Virtual attributes: the extended attributes `user.keelfs.*`, which are not stored, but stand for commands and
-//! queries.
+//! *Virtual attributes* are the extended attributes `user.keelfs.*`, which are not stored, but stand for commands and
+//! queries. Scripts use them for everything that has no POSIX call. `keelfs.ttl` is the *short name* of
+//! `user.keelfs.ttl`, and "the prefix" means either form.
 //!
-//! Shell scripts use `setfattr` and `getfattr` for everything that has no POSIX call. This file translates the setting
-//! or removal of an attribute into a command. For example, setting `user.keelfs.ttl` to `30s` becomes `SetExpiry`. An
-//! attribute whose name does not begin with `user.keelfs.` or its alias `keelfs.`, *the prefix*, is simply stored.
-//! `values.rs` parses the durations, times and sizes.
-//!
-//! No clock is read here. A `ttl` remains a duration, and `expires` a wall-clock time, until the state machine converts
-//! them to cluster time.
+//! This file translates the setting or removal of an attribute into a command. It reads no clock: the state machine
+//! converts `ttl` and `expires` to cluster time.
 //!
 //! Decisions:
 //! * `0` as `ttl`, `default-ttl` or `expires` clears the value, so that a script that means "never" does not delete its
@@ -32,21 +28,19 @@ use bytes::Bytes;
 use keelfs_base::limits::{TRANSACTION_STEPS_MAX, XATTR_VALUE_BYTES_MAX};
 use serde::Deserialize;
 
-/// Each machine records its nightly backups in an attribute of the root, whose name is this text followed by the name
-/// of the machine. These attributes are stored, not virtual. They are named here because the state machine and the
-/// mounts must recognize them too: full disks do not refuse them, and mounts do not list them.
+/// Each machine records its nightly backups in a stored attribute of the root, named by this text and the machine's
+/// name. Full disks do not refuse these attributes, and mounts do not list them.
 #[doc(hidden)]
 pub const NIGHTLY_RECORD_PREFIX: &str = "trusted.keelfs.nightly.";
 
-/// While the root has this attribute, the leader does not raise the *format*, the version of the replicated state. That
-/// keeps an upgrade reversible. `raft::base::hold` explains the name.
+/// While the root has this attribute, the leader does not raise the format. `raft::base::hold` explains the name.
 #[doc(hidden)]
 pub const FORMAT_HOLD_ATTRIBUTE: &str = "trusted.keelfs.nightly.:format-hold";
 
-/// The log shows at most so much of a value that was refused, in bytes.
+/// The log shows at most so much of a refused value.
 const SHOWN_BYTES_MAX: usize = 60;
 
-/// A virtual attribute. None is listed by `listxattr(2)`, so that programs that copy attributes do not copy them.
+/// None is listed by `listxattr(2)`, so that programs that copy attributes do not copy them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Virtual {
     /// Read-only: the index of the entry that last changed the content.
@@ -84,7 +78,7 @@ pub enum Virtual {
 }
 
 impl Virtual {
-    /// The attribute with this name, which is given without the prefix. `None` for an unknown name.
+    /// `name` is given without the prefix.
     pub fn named(name: &[u8]) -> Option<Virtual> {
         Some(match name {
             b"version" => Virtual::Version,
@@ -127,7 +121,7 @@ pub fn why_invalid(name: &[u8], value: &[u8]) -> String {
     }
 }
 
-/// Advice for a user whose value for an attribute was refused. `name` is the full name of the attribute.
+/// Advice for a user whose value was refused. `name` is the full name of the attribute.
 pub fn advice(name: &[u8]) -> &'static str {
     match virtual_name(name).and_then(Virtual::named) {
         Some(Virtual::Cas) => "use a version, optionally ttl=DURATION, a newline, and the content",
@@ -156,14 +150,13 @@ pub fn advice(name: &[u8]) -> &'static str {
     }
 }
 
-/// The name without the prefix `user.keelfs.` or its alias `keelfs.`. `None` for a name without either.
+/// The name without the prefix. `None` if the attribute is not virtual.
 pub fn virtual_name(name: &[u8]) -> Option<&[u8]> {
     name.strip_prefix(b"user.keelfs.").or_else(|| name.strip_prefix(b"keelfs."))
 }
 
-/// The command for setting an attribute, and its body: `Replace` for `cas`, `SetExpiry` for `ttl`, `SetXattr` for a
-/// name without the prefix, and so on. Fails with `Invalid` for unknown names with the prefix and for malformed values,
-/// `NotPermitted` for read-only attributes, and `XattrTooLarge` for values longer than [`XATTR_VALUE_BYTES_MAX`].
+/// The command for setting an attribute, and its body. Fails with `Invalid` for unknown virtual names and malformed
+/// values, and with `NotPermitted` for read-only attributes.
 pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Result<(Command, Bytes), Refusal> {
     if value.len() > XATTR_VALUE_BYTES_MAX {
         return Err(Refusal::XattrTooLarge);
@@ -185,8 +178,7 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
         Virtual::Ephemeral => return Err(Refusal::Invalid),
         Virtual::Quota => Command::SetQuota { ino, quota: parse_quota(value)? },
         Virtual::Txn => Command::Transaction(Box::new(transaction(ino, value)?)),
-        // These attributes become no command here. A mount handles them itself, with `Part` and `StagedCas`, because it
-        // must collect the parts of the content in its memory.
+        // A mount handles these itself, because it must collect the parts of the content in its memory.
         Virtual::Stage | Virtual::CasStaged => return Err(Refusal::NotPermitted),
         Virtual::Version | Virtual::Change | Virtual::Owner | Virtual::LockGen | Virtual::Locks | Virtual::Info => {
             return Err(Refusal::NotPermitted);
@@ -195,8 +187,6 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
     Ok((command, Bytes::new()))
 }
 
-/// The command for removing an attribute. Fails with `NotPermitted` for attributes that cannot be cleared, and with
-/// `Invalid` for unknown names with the prefix.
 pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
     let Some(short_name) = virtual_name(name) else {
         return Ok(Command::RemoveXattr { ino, name: Bytes::copy_from_slice(name) });
@@ -220,10 +210,8 @@ pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
     }
 }
 
-/// Parse a value of `default-ttl`: a duration, and one of the words `inside`, `unchanged` and `own`
-/// (`state/expiry_setting.rs` explains them).
-///
-/// A duration of 0 needs no word, and clears the setting. For `inside` and `unchanged`, the state machine does that.
+/// Parse a duration, and one of the words `inside`, `unchanged` and `own`. A duration of 0 needs no word, and clears
+/// the setting. For `inside` and `unchanged`, the state machine does that.
 fn default_ttl(ino: Ino, value: &[u8]) -> Result<Command, Refusal> {
     if let Some(duration) = strip_inside(value) {
         return Ok(Command::SetInsideTtl { ino, ttl_ns: parse_duration_ns(duration)? });
@@ -249,8 +237,7 @@ fn compare_and_swap(ino: Ino, value: &[u8]) -> Result<(Command, Bytes), Refusal>
     Ok((Command::Replace { ino, expected, expiry, length }, Bytes::copy_from_slice(content)))
 }
 
-/// One part of a large content for a compare-and-swap. It is the value of `stage`: `ID OFFSET`, a newline, and the next
-/// bytes of the content.
+/// The value of `stage`: `ID OFFSET`, a newline, and the next bytes of a large content.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Part<'a> {
     /// A word that the program chooses. The parts of one content have the same id.
@@ -268,8 +255,7 @@ impl Part<'_> {
     }
 }
 
-/// A compare-and-swap whose content has arrived as [`Part`]s. It is the value of `cas-staged`:
-/// `ID LENGTH VERSION [ttl=DURATION]`.
+/// The value of `cas-staged`: `ID LENGTH VERSION [ttl=DURATION]`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct StagedCas<'a> {
     pub id: &'a [u8],
@@ -310,8 +296,7 @@ fn first_word(text: &[u8]) -> (&[u8], &[u8]) {
     (word, rest.trim_ascii_start())
 }
 
-/// One item in the value of `txn`, such as `{"if":"a","version":912}` or `{"mv":"b","to":"a"}`. The first two variants
-/// are checks: the file `if` must have this version, or be locked with this fencing token.
+/// One item in the value of `txn`, such as `{"if":"a","version":912}` or `{"mv":"b","to":"a"}`.
 #[derive(Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
 enum Clause {
@@ -342,7 +327,7 @@ fn transaction(parent: Ino, value: &[u8]) -> Result<Transaction, Refusal> {
     if checks.len() > TRANSACTION_STEPS_MAX || steps.len() > TRANSACTION_STEPS_MAX {
         return Err(Refusal::Invalid);
     }
-    // `spares` are empty files that supply new versions to the changed files. The proxy adds them if they are needed.
+    // The proxy adds `spares` if they are needed.
     Ok(Transaction { checks, steps, spares: Vec::new() })
 }
 
@@ -363,7 +348,7 @@ mod tests {
         set_attribute(INO, name.as_bytes(), value.as_bytes(), XattrMode::Create)
     }
 
-    /// Checks that the prefix and its alias give the same command, and returns it.
+    /// Checks that the full name and the short name give the same command, and returns it.
     fn command(name: &str, value: &str) -> Result<Command, Refusal> {
         let both = ["user.keelfs.", "keelfs."].map(|prefix| set(&format!("{prefix}{name}"), value));
         assert_eq!(both[0], both[1]);

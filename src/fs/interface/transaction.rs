@@ -1,44 +1,34 @@
 //! Transactions, as plain data: checks, and steps that are executed together or not at all.
 //!
-//! For example, a transaction checks that `config` has version 41, and then writes both `config` and `config.sum`. The
-//! client uploads the new contents before the transaction, with [`Command::Stage`](crate::Command::Stage). Each upload
-//! is a *piece*: a file without a name. `commands/transaction.rs` executes transactions.
+//! The client uploads the new contents before the transaction, with [`Command::Stage`](crate::Command::Stage). Each
+//! upload is a *piece*: a file without a name that only its session keeps. So a content can have any size, nobody else
+//! sees it, and it disappears with the session.
 
 use super::types::{Ino, Location, LogIndex};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// The preconditions. All of them are evaluated before the first step.
+    /// All are evaluated before the first step.
     pub checks: Vec<Check>,
     pub steps: Vec<Step>,
-    /// Empty pieces that only supply versions.
-    ///
-    /// A version is a log index, and no two files may have the same version. But a transaction has only one index, so
-    /// only one changed file gets that index. Each other changed file takes over the version of a piece: the index of
-    /// the entry that uploaded the piece.
-    ///
-    /// A file's version must never fall, so a piece with version 51 is of no use to a file with version 52. If the
-    /// pieces of the steps do not supply enough versions that are high enough, the client uploads these spares.
+    /// Empty pieces that only supply versions. The client uploads them if the pieces of the steps do not supply enough
+    /// versions that are high enough (see `commands/transaction.rs`).
     pub spares: Vec<Ino>,
 }
 
-/// A precondition of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Check {
-    /// The inode at the name has this version. Version 0 means that the name is free.
+    /// Version 0 means that the name is free.
     Version { at: Location, version: LogIndex },
     /// The exclusive lock with this fencing token is still held on the file.
     Token { at: Location, token: u64 },
 }
 
-/// One change in a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Create the file, or replace its whole content, with the contents of these pieces. `mode` is for a new file.
-    ///
-    /// With `is_ephemeral`, the file loses all its names when the session ends. An existing file may have hard links,
-    /// which must stay. So an ephemeral write does not overwrite that file, but puts a new inode at the name.
+    /// Create the file, or replace its whole content, with the contents of these pieces. `mode` is for a new file. With
+    /// `is_ephemeral`, the name always gets a new inode.
     Write {
         at: Location,
         pieces: Vec<Ino>,
@@ -84,8 +74,8 @@ impl Transaction {
         written.chain(&self.spares).copied()
     }
 
-    /// The directory of each name in the checks and the steps. The references are mutable because a node must translate
-    /// these inode numbers for a client with a scoped certificate, which sees its own directory as the root.
+    /// The directory of each name in the checks and the steps, which a node translates for a client with a scoped
+    /// certificate.
     pub(crate) fn directories_mut(&mut self) -> Vec<&mut Ino> {
         let checked = self.checks.iter_mut().map(|(Check::Version { at, .. } | Check::Token { at, .. })| at);
         let changed = self.steps.iter_mut().flat_map(|step| match step {

@@ -7,27 +7,22 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-/// The newest state format that this build supports. The format determines what a Raft snapshot contains, and the rules
-/// by which entries are applied.
+/// The newest format that this build supports. A *format* is a version of the state: it determines what a Raft snapshot
+/// contains, and the rules by which entries are applied.
 pub const FORMAT: u32 = 18;
 /// The oldest format in which a cluster serves clients. Every release that may be a peer reads it.
 pub const FORMAT_FLOOR: u32 = 17;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 
-/// From this format on, the times of changes follow a clock that is corrected. Suppose that the leader's clock is an
-/// hour ahead, and is then set back: later changes get the correct time at once. In earlier formats, the state's
-/// wall-clock time never falls, so it rises by only a nanosecond for each change until the hour has passed.
+/// From this format on, the times of changes follow a wall clock that is set back. In earlier formats, the wall time
+/// never falls, and rises by only a nanosecond for each change until the clock has caught up.
 pub(crate) const CORRECTED_CLOCK_FORMAT: u32 = 13;
-/// From this format on, a cluster can have witnesses.
 pub const WITNESSES_FORMAT: u32 = 14;
-/// From this format on, a directory can be a folder for temporary files.
 pub(crate) const TEMPORARY_FOLDERS_FORMAT: u32 = 15;
-/// The first format with the commands `ReplaceStaged` and `SetNamelessExpiry`, which `keelfs update` needs for large
-/// contents and for new files.
+/// The first format with `ReplaceStaged` and `SetNamelessExpiry`, which `keelfs update` needs.
 pub(crate) const UPDATES_FORMAT: u32 = 15;
-/// From this format on, a folder for temporary files can have a setting such as `1h unchanged`: each change of a file
-/// then renews the file's deadline. This format also adds `Cause::Expiry`, a reason to end a delegation.
+/// The first format with folders of the form `1h unchanged`, and with `Cause::Expiry`.
 pub(crate) const UNCHANGED_FORMAT: u32 = 16;
 
 pub(crate) const NANOS_PER_SECOND: u32 = 1_000_000_000;
@@ -53,8 +48,8 @@ pub struct SessionId(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sequence(pub u64);
 
-/// Monotonic cluster time in nanoseconds. Only comparable with other cluster times. Only a leader advances it, so it
-/// stands still while there is no leader.
+/// The *cluster time*: a monotonic time in nanoseconds, only comparable with other cluster times. Only a leader
+/// advances it, so it stands still while there is no leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterTime(pub u64);
 
@@ -66,24 +61,19 @@ pub struct Timestamp {
 }
 
 impl Timestamp {
-    /// The time that is `ns` nanoseconds later.
     pub fn after(self, ns: u64) -> Timestamp {
         let later = std::time::Duration::from_nanos(ns.saturating_add(self.nanos.into()));
         Timestamp { seconds: self.seconds.saturating_add_unsigned(later.as_secs()), nanos: later.subsec_nanos() }
     }
 
-    /// Whether this time is so far ahead of `clock` that skew cannot explain it. Then either the clock that gave this
-    /// time was wrong, or `clock` is.
+    /// Whether this time is so far ahead of `clock` that skew cannot explain it.
     pub fn is_far_ahead_of(self, clock: Timestamp) -> bool {
         self > clock.after(CLOCK_SKEW_NS_MAX)
     }
 }
 
-/// The index and the times of a log entry. The leader sets the times when it proposes the entry.
-///
-/// The clocks of successive leaders may disagree, so the state machine adjusts both times when it applies the entry.
-/// The cluster time then never falls. The wall-clock time rises with each entry, unless the leader's clock was set far
-/// back.
+/// The *stamp* of a log entry: its index, and the times that the leader sets when it proposes the entry. The clocks of
+/// successive leaders may disagree, so the state machine adjusts both times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     pub index: LogIndex,
@@ -95,18 +85,16 @@ pub struct Stamp {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Name(NameBytes);
 
-/// The longest name that needs no allocation, in bytes. A [`Name`] then takes 24 bytes.
+/// The longest name that needs no allocation. A [`Name`] then takes 24 bytes.
 const SHORT_NAME_BYTES_MAX: usize = 22;
 
-/// The storage of a [`Name`]. Equal names are stored equally, because the length alone determines the variant, and
-/// unused bytes are zero. So the derived equality and hash are correct.
+/// The length alone determines the variant, and unused bytes are zero. So the derived equality and hash are correct.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum NameBytes {
     Short { length: u8, bytes: [u8; SHORT_NAME_BYTES_MAX] },
     Long(Arc<[u8]>),
 }
 
-/// Why some bytes are not a valid [`Name`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadName {
     #[error("a name cannot be empty")]
@@ -192,16 +180,14 @@ impl fmt::Debug for Name {
     }
 }
 
-/// A directory and a name in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Location {
     pub parent: Ino,
     pub name: Name,
 }
 
-/// The caller's user and group, as reported by the kernel of its machine. That kernel also checks the caller's access
-/// (the mount option `default_permissions`). The state machine uses the credentials to set the owner of new inodes, and
-/// to decide whether a change clears setuid and setgid bits.
+/// The caller's user and group. The kernel of its machine checks the access (`default_permissions`). The state machine
+/// uses the credentials for the owner of new inodes, and to decide whether a change clears setuid and setgid bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
     pub uid: u32,
@@ -238,7 +224,6 @@ pub struct Attributes {
     pub atime: Timestamp,
     pub mtime: Timestamp,
     pub ctime: Timestamp,
-    /// When the inode was created.
     pub btime: Timestamp,
     /// Index of the entry that last changed the content; the content of a directory is its list of names. A rename that
     /// puts this inode in place of another one counts as such a change too.
@@ -247,8 +232,7 @@ pub struct Attributes {
     pub change: LogIndex,
 }
 
-/// A violated invariant of the state: its number in the list at [`State`](crate::State), such as `I7`, and a
-/// description of the violation.
+/// A violated invariant, with its number in the list at [`State`](crate::State), such as `I7`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invariant {number} is broken: {what}")]
 pub struct Broken {
@@ -256,7 +240,6 @@ pub struct Broken {
     pub what: String,
 }
 
-/// Fails with [`Broken`] if the invariant does not hold.
 pub(crate) fn ensure(number: &'static str, holds: bool, what: impl FnOnce() -> String) -> Result<(), Broken> {
     if holds { Ok(()) } else { Err(Broken { number, what: what() }) }
 }

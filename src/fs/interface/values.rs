@@ -11,25 +11,21 @@ use crate::interface::reply::Refusal;
 use std::time::UNIX_EPOCH;
 
 const SECOND_NS: u64 = 1_000_000_000;
-/// The numbers that can be meant as a Unix time: the years 2001 to 5138. A user who gives another number probably means
-/// a duration, a year, a date, or milliseconds.
+/// The years 2001 to 5138. A user who gives another number probably means a duration, a year, a date, or milliseconds.
 const UNIX_TIMES: std::ops::Range<u64> = 1_000_000_000..100_000_000_000;
 /// The last second of the year 9999, which scripts use for "never".
 const UNIX_TIME_LAST: u64 = 253_402_300_799;
 
-/// Parse a duration to nanoseconds, rounded up; at most 584 years. Examples: `30` (seconds), `500ms`, `5m`, `2h`, `7d`,
-/// `2w`, `1.5h`, `1h30m`. The units are those of the crate `humantime`. That crate's parser is not used, because it
-/// panics if the sum overflows.
+/// Parse a duration such as `30` (seconds), `500ms`, `1.5h` or `1h30m`, rounded up; at most 584 years. The units are
+/// those of the crate `humantime`, whose parser is not used because it panics if the sum overflows.
 pub fn parse_duration_ns(text: &[u8]) -> Result<u64, Refusal> {
     let text = text.trim_ascii();
-    // A number without a unit means seconds.
     if let Some(total_ns) = quantity(text, SECOND_NS) {
         return Ok(total_ns);
     }
 
     let mut total_ns = 0_u64;
     let mut rest = text;
-    // Each round reads a number, its unit, and the separators before the next number.
     loop {
         let (number, after_number) = split_where(rest, |b| !is_numeric(b));
         let (unit, after_unit) =
@@ -58,7 +54,6 @@ pub fn parse_size(text: &[u8]) -> Result<u64, Refusal> {
     quantity(number, unit_bytes).ok_or(Refusal::Invalid)
 }
 
-/// The number of bytes in a unit of size, which may have any letter case.
 fn size_unit_bytes(unit: &[u8]) -> Option<u64> {
     let (prefix, base) = match unit.to_ascii_lowercase().as_slice() {
         b"" | b"b" | b"byte" | b"bytes" => return Some(1),
@@ -77,8 +72,7 @@ fn size_unit_bytes(unit: &[u8]) -> Option<u64> {
     base.checked_pow(exponent)
 }
 
-/// The number of nanoseconds in a unit of time, which may have any letter case. Only `M` is refused: it is a month in
-/// systemd, and a minute elsewhere. A month has 30.44 days, and a year 365.25.
+/// `M` is refused: it is a month in systemd, and a minute elsewhere. A month has 30.44 days, and a year 365.25.
 fn time_unit_ns(unit: &[u8]) -> Option<u64> {
     if unit == b"M" {
         return None;
@@ -120,12 +114,12 @@ fn is_separator(b: u8) -> bool {
     b.is_ascii_whitespace() || b == b','
 }
 
-/// Split before the first byte for which `found` returns true.
+/// Split before the first byte that is `found`.
 pub(super) fn split_where(text: &[u8], found: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
     text.split_at(text.iter().position(|b| found(*b)).unwrap_or(text.len()))
 }
 
-/// Parse the value of `ttl=` and `user.keelfs.ttl`: a duration from now, or `0` for no deadline.
+/// Parse a duration from now, or `0` for no deadline.
 pub fn parse_ttl(text: &[u8]) -> Result<ExpiryChange, Refusal> {
     Ok(match parse_duration_ns(text)? {
         0 => ExpiryChange::Clear,
@@ -140,9 +134,7 @@ pub fn parse_ttl(text: &[u8]) -> Result<ExpiryChange, Refusal> {
 /// * a date, which means 00:00 UTC;
 /// * a date and a time with its zone. Fractions of a second are rounded up, so that nothing expires early.
 ///
-/// The word `inside` may follow. It concerns a *folder for temporary files*, a directory whose new files expire: the
-/// file then loses the deadline when it is moved out of that folder. A backup uses this form for a file that has got
-/// its deadline from such a folder.
+/// The word `inside` may follow, by which a backup saves the deadline of a temporary file.
 pub fn parse_expires(text: &[u8]) -> Result<ExpiryChange, Refusal> {
     let before_inside = strip_inside(text);
     let is_inside = before_inside.is_some();
@@ -158,13 +150,11 @@ pub fn parse_expires(text: &[u8]) -> Result<ExpiryChange, Refusal> {
     Ok(if is_inside { ExpiryChange::InsideAt { unix_seconds } } else { ExpiryChange::At { unix_seconds } })
 }
 
-/// The text before the final word `inside`. `None` if the text does not end with that word.
 pub fn strip_inside(text: &[u8]) -> Option<&[u8]> {
     strip_word(text, b"inside")
 }
 
-/// The text before the final word `last`, which may have any letter case. `None` if the text does not end with that
-/// word.
+/// The text before the final word `last`, which may have any letter case.
 pub(super) fn strip_word<'a>(text: &'a [u8], last: &[u8]) -> Option<&'a [u8]> {
     let text = text.trim_ascii();
     let last_space = text.iter().rposition(u8::is_ascii_whitespace)?;
@@ -197,8 +187,7 @@ pub fn parse_quota(text: &[u8]) -> Result<Quota, Refusal> {
     Ok(Quota { bytes, files })
 }
 
-/// Whether the text after `files=COUNT` is meant as a size. It might instead be more digits of the count, as in
-/// `files=100,000` or `files=1 500`, and must then be refused.
+/// Whether the text after `files=COUNT` is meant as a size, and not as more digits of the count.
 fn is_size_after_count(after: &[u8]) -> bool {
     let is_separated = after.first().is_some_and(|b| is_separator(*b));
     if !is_separated {
@@ -209,22 +198,20 @@ fn is_size_after_count(after: &[u8]) -> bool {
     if !is_only_digits {
         return true;
     }
-    // Only digits follow the count. After a comma, as in `files=100,000`, they are never a size. After a space, they
-    // are a size in `files=5 1024`, but look like further digits of the count in `files=1 500` and `files=1 0000`.
+    // Digits after a comma, as in `files=100,000`, are never a size. After a space, they are a size in `files=5 1024`,
+    // but not in `files=1 500` and `files=1 0000`.
     let looks_like_digit_group = size.len() <= 3 || size.starts_with(b"0");
     after.starts_with(b" ") && !looks_like_digit_group
 }
 
-/// Parse a number of files. The caller has converted the text to lower case. As in setquota(8), the suffix `k` is a
-/// thousand; `ki` is 1024.
+/// Parse a number of files, in lower case. As in setquota(8), the suffix `k` is a thousand; `ki` is 1024.
 fn parse_count(text: &[u8]) -> Result<u64, Refusal> {
-    // A suffix is one letter, as in `5k`, or that letter and an `i`, as in `5ki`.
     let has_suffix = matches!(text.last(), Some(b'k' | b'm' | b'g' | b't' | b'p' | b'i'));
     // With `b` appended, the suffixes are the units of sizes: `5kb` is 5000, and `5kib` is 5120.
     if has_suffix { parse_size(&[text, b"b"].concat()) } else { parse_decimal(text) }
 }
 
-/// The text after `KEY=`. `None` if the setting does not begin with this key and an equals sign.
+/// The text after `KEY=`.
 pub(super) fn value_of<'a>(key: &[u8], setting: &'a [u8]) -> Option<&'a [u8]> {
     let (start, rest) = setting.trim_ascii_start().split_at_checked(key.len())?;
     let value = rest.trim_ascii_start().strip_prefix(b"=")?;
@@ -244,12 +231,11 @@ pub fn quota_text(quota: Quota) -> String {
     bytes.into_iter().chain(files).collect::<Vec<_>>().join(" ")
 }
 
-/// A duration in whole seconds, rounded up.
 pub fn seconds_rounded_up(ns: u64) -> u64 {
     ns.div_ceil(SECOND_NS)
 }
 
-/// Parse decimal digits. Unlike `str::parse`, this accepts no sign.
+/// Unlike `str::parse`, this accepts no sign.
 pub(super) fn parse_decimal(digits: &[u8]) -> Result<u64, Refusal> {
     if !digits.iter().all(u8::is_ascii_digit) {
         return Err(Refusal::Invalid);
