@@ -1,13 +1,8 @@
-//! Changes of a single inode, dentry, extent or quota, which keep the derived indexes correct.
-//!
-//! The state has replicated maps, and *derived* indexes that are computed from the maps to make lookups fast. For
-//! example, [`State::put_dentry`] inserts a name into the map `dentries`, and also into the indexes that list a
-//! directory and find the names of an inode. After each function here, the indexes must equal what
+//! Changes of a single inode, dentry, extent or quota. After each function here, the derived indexes must equal what
 //! [`State::compute_derived`] computes from scratch.
 //!
-//! One of the indexes has the *total* of each directory: the names and bytes below it, which quotas limit. That index
-//! exists only while there are quotas. It takes the bytes of a file from the inode's count of allocated bytes. So a
-//! write changes the totals when it updates the inode, and not when it puts or removes an extent.
+//! The totals take the bytes of a file from its inode. So a write changes the totals when it updates the inode, and not
+//! when it puts or removes an extent.
 
 use super::derived::Derived;
 use super::inode::Inode;
@@ -30,7 +25,7 @@ impl State {
         }
     }
 
-    /// Change an inode. Does nothing if it does not exist.
+    /// Does nothing if the inode does not exist.
     pub(crate) fn update_inode(&mut self, ino: Ino, change: impl FnOnce(&mut Inode)) {
         if let Some(inode) = self.inodes.get(&ino) {
             let mut inode = inode.clone();
@@ -39,7 +34,7 @@ impl State {
         }
     }
 
-    /// As [`State::update_inode`], but also set the inode's ctime, and `change`, the log index of its last change.
+    /// As [`State::update_inode`], but also set the inode's ctime and `change`.
     pub(crate) fn update_metadata(&mut self, entry: &Entry, ino: Ino, change: impl FnOnce(&mut Inode)) {
         self.update_inode(ino, |inode| {
             change(inode);
@@ -77,10 +72,8 @@ impl State {
         }
     }
 
-    /// Set the quota of a directory, or remove it with `None`.
     pub(crate) fn put_quota(&mut self, ino: Ino, quota: Option<Quota>) {
         self.quotas.set(ino, quota);
-        // Totals slow down every change, so they are kept only while there are quotas.
         if self.quotas.len() == 0 {
             self.derived.totals = None;
         } else if self.derived.totals.is_none() {
@@ -88,7 +81,6 @@ impl State {
         }
     }
 
-    /// Update the totals after the dentry `old` in this directory was replaced by `new`.
     fn recount_name(&mut self, parent: Ino, old: Option<Dentry>, new: Option<Dentry>) {
         if self.derived.totals.is_some() {
             let total = |dentry: Option<Dentry>| dentry.map_or(Total::ZERO, |dentry| self.weight(dentry.ino));
@@ -112,7 +104,6 @@ impl State {
         Total::file(bytes).plus(self.derived.total(ino))
     }
 
-    /// Count the *total* of each directory: the names and bytes below it, which quotas limit.
     fn count_totals(&self) -> Totals {
         Totals::count(self.dentries.iter().filter_map(|((directory, _), dentry)| {
             let ino = dentry.ino;
@@ -121,7 +112,7 @@ impl State {
         }))
     }
 
-    /// The derived indexes, computed from the replicated maps. O(n).
+    /// O(n).
     pub(crate) fn compute_derived(&self) -> Derived {
         let mut derived = Derived::new(&self.dentries, &self.extents);
         for (ino, inode) in self.inodes.iter() {

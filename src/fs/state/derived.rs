@@ -1,12 +1,7 @@
-//! Indexes that are computed from the replicated maps, for fast lookups.
-//!
-//! For example, the state maps a directory and a name to an inode. To find the names of an inode without a search of
-//! all dentries, it also has the index `links`.
+//! The *derived* indexes, which are computed from the replicated maps for fast lookups.
 //!
 //! Commands rely on the indexes, so an error in an index is as serious as an error in the data. Every change of a
-//! replicated item must therefore be applied to the indexes as well, with the functions below. The indexes are neither
-//! hashed nor stored in Raft snapshots. A node computes them anew when it loads a Raft snapshot, and `State::check`
-//! compares them with newly computed ones (invariant I10).
+//! replicated item must be applied to the indexes as well. The indexes are neither hashed nor exported.
 
 use super::hashed_map::HashedMap;
 use super::inode::Inode;
@@ -26,7 +21,7 @@ thread_local! {
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Derived {
-    /// (directory, cookie) → name, for listings. A cookie is the position of an entry in its directory.
+    /// (directory, cookie) → name, for listings.
     pub(crate) cookies: PackedMap<(Ino, u64), Name>,
     /// (inode, directory, cookie) for every directory entry, to find the names of an inode.
     pub(crate) links: PackedMap<(Ino, Ino, u64), ()>,
@@ -36,17 +31,15 @@ pub(crate) struct Derived {
     /// The inodes that have a deadline, in the order of the deadlines. Orphans and directories with entries cannot
     /// expire, and are left out.
     pub(crate) deadlines: OrdSet<(ClusterTime, Ino)>,
-    /// Ephemeral inodes, by the session with which they end.
     pub(crate) ephemerals: OrdSet<(SessionId, Ino)>,
-    /// All folders for temporary files. While the set is empty, no command needs to search the tree for such a folder.
+    /// While the set is empty, no command needs to search the tree for such a folder.
     pub(crate) temporary_folders: OrdSet<Ino>,
     /// When each session ends if it stays silent.
     pub(crate) session_deadlines: OrdSet<(ClusterTime, SessionId)>,
     /// Bytes covered by all extents.
     pub(crate) allocated: u64,
-    /// The *total* of each directory: how many names and bytes are below it, which is what quotas limit. This index
-    /// exists only while there are quotas, because it costs every change of a file or name about 10 µs, and every
-    /// directory 60 bytes of memory. So the whole tree is counted when the first quota is set.
+    /// This index exists only while there are quotas, because it costs every change of a file or name about 10 µs, and
+    /// every directory 60 bytes of memory. So the whole tree is counted when the first quota is set.
     pub(crate) totals: Option<Totals>,
 }
 
@@ -57,7 +50,6 @@ impl Derived {
         let cookies = dentries.iter().map(|((parent, name), dentry)| ((*parent, dentry.cookie), name.clone()));
         let links = dentries.iter().map(|((parent, _), dentry)| ((dentry.ino, *parent, dentry.cookie), ()));
 
-        // Group the extents by their bodies, and add up the lengths in each group.
         let mut uses: Vec<(LogIndex, u32)> = extents.iter().map(|(_, extent)| (extent.index, extent.length)).collect();
         uses.sort_unstable();
         let bodies = uses.chunk_by(|(one, _), (other, _)| one == other).filter_map(|uses_of_body| {
@@ -81,7 +73,6 @@ impl Derived {
             self.drop_inode(ino, old);
             self.add_inode(ino, new);
         }
-        // The bytes of a file count in the totals of all directories above it.
         if self.totals.is_some() && old.allocated() != new.allocated() {
             let bytes = |inode: &Inode| Total { files: 0, bytes: inode.allocated() };
             self.recount_names(&self.directories_above(ino), bytes(old), bytes(new));
@@ -122,7 +113,7 @@ impl Derived {
         self.links.remove(&(dentry.ino, parent, dentry.cookie));
     }
 
-    /// The total of a directory; zero while there are no quotas.
+    /// Zero while there are no quotas.
     pub(crate) fn total(&self, directory: Ino) -> Total {
         self.totals.as_ref().map_or(Total::ZERO, |totals| totals.get(directory))
     }
@@ -137,9 +128,8 @@ impl Derived {
         self.totals = Some(totals);
     }
 
-    /// Update the totals after the size of an inode has changed from `old` to `new`. A file with two names below a
-    /// directory counts twice in that directory's total. So `above` says for each directory how many names of the inode
-    /// are below it, as [`Derived::directories_above`] computes.
+    /// Update the totals after the size of an inode has changed from `old` to `new`. `above` is the inode's
+    /// [`Derived::directories_above`].
     pub(crate) fn recount_names(&mut self, above: &BTreeMap<Ino, u64>, old: Total, new: Total) {
         let Some(totals) = &mut self.totals else { return };
         for (&directory, &names) in above {
@@ -168,7 +158,6 @@ impl Derived {
         self.parents_from(ino, Ino(0))
     }
 
-    /// As [`Derived::parents`], but only the directories whose number is at least `directory`.
     pub(crate) fn parents_from(&self, ino: Ino, directory: Ino) -> impl Iterator<Item = Ino> + '_ {
         let first_parent_from = move |lowest| self.links_from(ino, lowest).next().map(|(parent, _)| parent);
         // To skip the further names in a directory, each lookup begins at the number after that directory's.
@@ -176,9 +165,8 @@ impl Derived {
         std::iter::successors(first_parent_from(directory), next_parent)
     }
 
-    /// All directories above the names of an inode, each with the number of these names below it. For example, a file
-    /// with the names `/a/x` and `/a/b/y` gives 2 for `/` and `/a`, and 1 for `/a/b`. Each directory is visited once,
-    /// and not once for each name.
+    /// All directories above the names of an inode, each with the number of these names below it. For example, the
+    /// names `/a/x` and `/a/b/y` give 2 for `/` and `/a`, and 1 for `/a/b`. Each directory is visited once.
     pub(crate) fn directories_above(&self, ino: Ino) -> BTreeMap<Ino, u64> {
         let mut counts = BTreeMap::<Ino, u64>::new();
         // Pairs of a directory and its parent. A directory comes before all directories below it.
@@ -201,7 +189,6 @@ impl Derived {
             counts.entry(directory).and_modify(|count| *count = count.saturating_add(1));
         }
 
-        // From the bottom up, add the count of each directory to that of its parent.
         for (directory, parent) in top_down.into_iter().rev() {
             let names_below = counts.get(&directory).copied().unwrap_or(0);
             counts.entry(parent).and_modify(|count| *count = count.saturating_add(names_below));
@@ -209,12 +196,11 @@ impl Derived {
         counts
     }
 
-    /// The inodes that are removed when this session ends.
     pub(crate) fn ephemerals_of(&self, session: SessionId) -> impl Iterator<Item = Ino> + '_ {
         self.ephemerals.range((session, Ino(0))..=(session, Ino(u64::MAX))).map(|(_, ino)| *ino)
     }
 
-    /// The directory above a directory. `None` for the root, and for a directory without a name.
+    /// `None` for the root, and for a directory without a name.
     pub(crate) fn parent(&self, directory: Ino) -> Option<Ino> {
         self.all_links(directory).next().map(|(parent, _)| parent)
     }
@@ -240,8 +226,8 @@ impl Derived {
     }
 }
 
-/// Tells which directories are at or below one directory, the top of the branch. Results are cached, so all calls of
-/// [`Branch::contains`] together visit each directory of the tree at most once.
+/// Tells which directories are at or below one directory. All calls of [`Branch::contains`] together visit each
+/// directory at most once.
 pub(crate) struct Branch<'a> {
     derived: &'a Derived,
     /// For each visited directory, whether it is in the branch.
@@ -256,7 +242,7 @@ impl Branch<'_> {
     pub(crate) fn contains(&self, directory: Ino) -> bool {
         let mut known = self.known.borrow_mut();
 
-        // Walk up to the first known directory. If there is none, the walk has missed the top of the branch.
+        // If the walk reaches no known directory, it has missed the top of the branch.
         let mut walked = Vec::new();
         let mut next = Some(directory);
         while let Some(current) = next
@@ -272,7 +258,6 @@ impl Branch<'_> {
     }
 }
 
-/// The fields of an inode that are in an index, for comparison.
 fn indexed_fields(inode: &Inode) -> impl PartialEq {
     (inode.effective_deadline(), inode.ephemeral(), inode.is_temporary_folder())
 }

@@ -1,7 +1,6 @@
-//! The events of the last applied entry. An *event* is a change by path, as `keelfs watch` prints it: "`/a` was
-//! written". The events wait here until the node takes them for the clients that watch the tree.
+//! The events of the last applied entry, until the node takes them for its watchers.
 //!
-//! Events are part neither of the state's hash nor of Raft snapshots, and no command depends on them.
+//! Events are neither hashed nor exported, and no command depends on them.
 
 use crate::{Event, LogIndex};
 use keelfs_base::limits::ENTRY_EVENTS_BYTES_MAX;
@@ -9,10 +8,9 @@ use keelfs_base::limits::ENTRY_EVENTS_BYTES_MAX;
 #[derive(Clone, Default)]
 pub(crate) struct Events {
     pub(crate) list: Vec<Event>,
-    /// The size of all events in `list`.
     bytes: usize,
-    /// An event could not be recorded, or the events are too large. Instead of the list, watchers then get a single
-    /// *rescan*: an event which says that anything in the tree may have changed.
+    /// An event could not be recorded, or the events are too large. Watchers then get a single rescan of the whole tree
+    /// instead.
     pub(crate) is_incomplete: bool,
 }
 
@@ -23,7 +21,7 @@ impl Events {
         self.list.push(event);
     }
 
-    /// Remove and return the events. `index` is the entry that has produced them.
+    /// `index` is the entry that has produced the events.
     pub(crate) fn take(&mut self, index: LogIndex) -> Vec<Event> {
         let Events { list, is_incomplete, .. } = std::mem::take(self);
         if is_incomplete { vec![Event::rescan(index)] } else { list }

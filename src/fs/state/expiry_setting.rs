@@ -1,12 +1,10 @@
-//! The two settings that make inodes expire: the deadline of an inode, and the default time to live of a directory.
+//! The two settings that make inodes expire: the deadline of an inode, and the `default-ttl` of a directory.
 //!
-//! A new inode gets its deadline from the default of its directory, the attribute `default-ttl`. The default has three
-//! forms:
+//! The default has three forms:
 //!
 //! * `1h own`: each new entry of the directory expires after an hour, wherever it is moved.
-//! * `1h inside`: the directory is a folder for temporary files (`commands/temporary.rs`). A file that is created below
-//!   it or moved there expires after an hour, unless it has been moved out of the folder.
-//! * `1h unchanged`: as `inside`, but each change of the file renews its deadline.
+//! * `1h inside`: the directory is a folder for temporary files (`commands/temporary.rs`).
+//! * `1h unchanged`: as `inside`, but each change of a file renews its deadline.
 
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -25,7 +23,6 @@ pub enum ExpirySetting<T> {
 }
 
 impl<T> ExpirySetting<T> {
-    /// The value, whatever its form.
     pub(crate) fn get(self) -> Option<T> {
         match self {
             ExpirySetting::Unset => None,
@@ -51,12 +48,10 @@ impl<T> ExpirySetting<T> {
     }
 }
 
-/// Earlier formats have an `Option` in place of this type, and the hash of their states must not change. The hash gives
-/// an `Option` a tag of one byte, but a derived enum a tag of four bytes. So the tag is written by hand as one byte,
-/// and `Unset` and `Plain` keep the encoding and the hash of `None` and `Some`.
+/// Earlier formats have an `Option` in place of this type, and their hash must not change. The hash gives an `Option` a
+/// tag of one byte, but a derived enum a tag of four bytes. So the tag is written by hand as one byte.
 ///
-/// `Deserialize` can still be derived: in the stored encoding, unlike in the hash, the tag of an enum is a number of
-/// variable length, which takes one byte for these four variants.
+/// `Deserialize` can still be derived: in the stored encoding, the tag of an enum has a variable length, here one byte.
 impl<T: Serialize> Serialize for ExpirySetting<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {

@@ -10,7 +10,7 @@
 
 use serde::ser::{self, Serialize};
 
-/// XXH3-128 hash of the canonical bytes of a value. Detects accidental divergence, not manipulation.
+/// Detects accidental divergence, not manipulation.
 pub(crate) fn hash_of<T: Serialize + ?Sized>(value: &T) -> u128 {
     let mut out = Canonical(Vec::with_capacity(256));
     // Neither a derived `Serialize` nor writing to memory can fail.
@@ -18,7 +18,6 @@ pub(crate) fn hash_of<T: Serialize + ?Sized>(value: &T) -> u128 {
     xxhash_rust::xxh3::xxh3_128(&out.0)
 }
 
-/// A serializer that appends the canonical bytes of a value to a buffer.
 struct Canonical(Vec<u8>);
 
 impl Canonical {
@@ -158,11 +157,8 @@ impl ser::Serializer for &mut Canonical {
     }
 }
 
-/// Implements serde's traits for compound values. Each such value is encoded as its parts in order, without their
-/// names.
-///
-/// One line of the input names a trait and its methods. The methods for the fields of structs also get the name of the
-/// field, which they ignore. For those, the parentheses contain the type of that argument.
+/// Implements serde's traits for compound values, which are encoded as their parts in order. A type in parentheses is
+/// that of the field's name, which the method ignores.
 macro_rules! compound {
     ($($kind:ident: $($method:ident($($name:ty)?)),+;)*) => {$(
         impl ser::$kind for &mut Canonical {

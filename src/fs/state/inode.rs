@@ -12,11 +12,9 @@ use std::sync::Arc;
 pub(super) const SETUID: u32 = 0o4000;
 pub(crate) const SETGID: u32 = 0o2000;
 const GROUP_EXECUTE: u32 = 0o010;
-/// All mode bits that can be set.
 pub(crate) const MODE_BITS: u32 = 0o7777;
 
-/// A *cookie* is the position of an entry in listings of its directory. This is the cookie of the first entry. 0 stands
-/// for the position before it, where a listing starts.
+/// The cookie of the first entry. 0 stands for the position before it, where a listing starts.
 pub(super) const COOKIE_FIRST: u64 = 1;
 /// The size of a directory, as shown to users, is one such block for each `DIRECTORY_BLOCK_ENTRIES` entries, rounded
 /// up.
@@ -33,13 +31,11 @@ pub struct Inode {
     pub(crate) atime: Timestamp,
     pub(crate) mtime: Timestamp,
     pub(crate) ctime: Timestamp,
-    /// When the inode was created.
     pub(crate) btime: Timestamp,
     /// The log entry that last changed the content, or that renamed this inode over another one.
     pub(crate) version: LogIndex,
     /// The log entry that last changed anything of the inode, metadata included.
     pub(crate) change: LogIndex,
-    /// The session that created the inode.
     pub(crate) creator: SessionId,
     /// Total length of the names and values of its extended attributes.
     pub(crate) xattr_bytes: u32,
@@ -49,19 +45,15 @@ pub struct Inode {
 /// The fields of an inode that most inodes leave empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RareFields {
-    /// When the inode expires.
     pub(crate) deadline: ExpirySetting<ClusterTime>,
-    /// The inode is removed when this session ends.
+    /// The inode is *ephemeral*: it loses all its names when this session ends.
     pub(crate) ephemeral: Option<SessionId>,
-    /// The meaning depends on the kind of the inode, so read this field through these functions:
-    ///
-    /// * For a directory, [`Inode::moved`]: the last log entry that moved the directory.
-    /// * For any other inode, [`Inode::replace_if`]: the precondition of its next rename.
+    /// Read this field through [`Inode::moved`] for a directory, and through [`Inode::replace_if`] for any other inode.
     pub(crate) replace_if: Option<LogIndex>,
 }
 
-/// The storage of [`RareFields`], which takes the memory of only one pointer while all fields are empty. The fields are
-/// encoded and hashed like fields of the inode itself.
+/// Takes the memory of only one pointer while all fields are empty. The fields are encoded and hashed like fields of
+/// the inode itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "RareFields", into = "RareFields")]
 pub(crate) struct Rare(Option<Arc<RareFields>>);
@@ -90,7 +82,6 @@ impl From<Rare> for RareFields {
     }
 }
 
-/// Type of an inode, with the data that only this type has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InodeKind {
     File {
@@ -102,7 +93,6 @@ pub enum InodeKind {
         entries: u64,
         /// Cookie of the next new entry; all existing entries have lower ones.
         cookie_next: u64,
-        /// The time to live that new inodes in the directory get.
         default_ttl_ns: ExpirySetting<u64>,
     },
     Symlink {
@@ -145,8 +135,7 @@ impl Inode {
         self.rare.get().deadline.get()
     }
 
-    /// Whether the inode has its deadline from a *folder for temporary files*: a directory whose files expire unless
-    /// they are moved out of it.
+    /// Whether the inode has its deadline from a folder for temporary files.
     pub(crate) fn expires_inside(&self) -> bool {
         self.rare.get().deadline.inside().is_some()
     }
@@ -167,59 +156,51 @@ impl Inode {
         }
     }
 
-    /// Whether the inode is a folder for temporary files: its default time to live has a form such as `1h inside` or
-    /// `1h unchanged`. [`ExpirySetting::inside`] covers both forms.
     pub(crate) fn is_temporary_folder(&self) -> bool {
         self.default_ttl_ns().inside().is_some()
     }
 
-    /// The session at whose end the inode is removed, if any.
     pub(crate) fn ephemeral(&self) -> Option<SessionId> {
         self.rare.get().ephemeral
     }
 
-    /// The precondition of this inode's next rename, as `user.keelfs.replace-if` sets it: the version that the file at
-    /// the new name must have, or 0 if that name must be free. A directory has no such precondition.
+    /// The precondition of this inode's next rename (`user.keelfs.replace-if`): the version that the file at the new
+    /// name must have, or 0 if that name must be free.
     pub(crate) fn replace_if(&self) -> Option<LogIndex> {
         self.rare.get().replace_if.filter(|_| !self.is_directory())
     }
 
     /// The last log entry that *moved* this directory. 0 if there was no move, or the inode is no directory.
     ///
-    /// An incremental backup finds changed inodes by their field `change`. But the rename of a directory gives all
-    /// inodes below it new paths without changing that field. So the backup also saves everything below a directory
-    /// that was moved since the previous backup. These count as moves:
+    /// An incremental backup finds changed inodes by their field `change`, which the rename of a directory above them
+    /// leaves alone. So the backup also saves everything below a directory that was moved since the previous backup.
+    /// These count as moves:
     ///
     /// * The directory gets another name, or exchanges all its entries with those of another directory.
-    /// * Inodes below the directory lose the deadlines that they had from a folder for temporary files, and the backup
-    ///   would otherwise miss that.
+    /// * Inodes below the directory lose the deadlines that they had from a folder for temporary files.
     /// * For the root: the state is raised to format 5. Earlier formats record no moves, so any may have happened.
     pub(crate) fn moved(&self) -> LogIndex {
         self.rare.get().replace_if.filter(|_| self.is_directory()).unwrap_or_default()
     }
 
-    /// Record that the log entry `index` has [moved](Inode::moved) this directory.
     pub(crate) fn mark_moved(&mut self, index: LogIndex) {
         self.rare.update(|rare| rare.replace_if = Some(index));
     }
 
-    /// Whether the inode has a name. Inodes without a name are orphans.
+    /// Whether the inode has a name.
     pub(crate) fn is_linked(&self) -> bool {
         self.nlink > 0
     }
 
-    /// Whether the inode has a name, and will not disappear by itself: it neither expires nor is ephemeral, or it is a
-    /// directory that stays because it has entries. Snapshots show only such inodes.
+    /// Whether the inode has a name, and will not disappear by itself. Snapshots show only such *lasting* inodes.
     pub(crate) fn is_lasting(&self) -> bool {
         self.is_linked() && (self.entries() > 0 || !self.is_transient())
     }
 
-    /// Whether the inode has a deadline or is ephemeral.
     fn is_transient(&self) -> bool {
         self.deadline().is_some() || self.ephemeral().is_some()
     }
 
-    /// The number of entries of a directory. 0 for other inodes.
     pub(crate) fn entries(&self) -> u64 {
         match self.kind {
             InodeKind::Directory { entries, .. } => entries,
@@ -247,7 +228,6 @@ impl Inode {
         }
     }
 
-    /// Length of a symlink's target, the only part of an inode that has no fixed size.
     pub(crate) fn target_bytes(&self) -> usize {
         match &self.kind {
             InodeKind::Symlink { target } => target.len(),
@@ -255,7 +235,6 @@ impl Inode {
         }
     }
 
-    /// The bytes of data in a file, without its holes. 0 for other inodes.
     pub(crate) fn allocated(&self) -> u64 {
         match self.kind {
             InodeKind::File { allocated, .. } => allocated,
@@ -270,7 +249,6 @@ impl Inode {
         }
     }
 
-    /// When the inode is due to expire. `None` while it has no name, or is a directory with entries.
     pub(crate) fn effective_deadline(&self) -> Option<ClusterTime> {
         if self.is_linked() && self.entries() == 0 { self.deadline() } else { None }
     }

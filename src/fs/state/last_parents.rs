@@ -1,13 +1,11 @@
-//! The directory in which each *orphan*, a deleted file or directory that may still be open, had its last name.
-//!
-//! An orphan has no path, but two questions need its former place. May a client whose certificate is scoped to a
-//! directory still read the orphan? And is the orphan one of the files that the restore of a directory has replaced?
+//! The directory in which each orphan had its last name. It decides whether a client with a scoped certificate may
+//! still read the orphan, and whether a restore has replaced the orphan.
 //!
 //! For example, `rm -r /a/b` deletes the open file `/a/b/f`. The last parent of `f` is then `b`, and that of `b` is
-//! `a`. The item for `b` stays as long as `f` exists, even when the inode of `b` is deleted.
+//! `a`. The item for `b` stays as long as `f` exists.
 //!
-//! This map is part neither of the state's hash nor of Raft snapshots, and no command depends on it. So a state that
-//! was loaded from a Raft snapshot knows only the parents of later orphans.
+//! This map is neither hashed nor exported, and no command depends on it. So a state that was loaded from a Raft
+//! snapshot knows only the parents of later orphans.
 
 use crate::Ino;
 use imbl::OrdMap;
@@ -27,11 +25,8 @@ impl LastParents {
         *count = count.saturating_add(1);
     }
 
-    /// Forget an inode that is no longer an orphan, because it was deleted or has a name again. `exists` tells whether
-    /// the state still has a given inode.
-    ///
-    /// If the inode is a directory that is still the last parent of other items, its own item stays. A later call
-    /// removes that item together with the last of these children.
+    /// Forget an inode that is no longer an orphan. `exists` tells whether the state still has a given inode. The item
+    /// of a directory stays until its last child is removed.
     pub(crate) fn remove(&mut self, mut ino: Ino, exists: impl Fn(Ino) -> bool) {
         loop {
             let is_needed_as_parent = self.child_counts.contains_key(&ino);

@@ -1,9 +1,9 @@
 //! A persistent ordered map for millions of small items.
 //!
-//! An [`OrdMap`] alone would waste memory here. It is a B-tree whose nodes have a fixed capacity, and ascending keys
-//! leave every node half empty. Inode numbers, cookies (positions in a directory) and log indexes all ascend. So this
-//! map stores neighbouring items together in a *run*, a sorted vector whose capacity follows its length, and only the
-//! runs are in an `OrdMap`. Runs also let the map load sorted items without a search for each one.
+//! An [`OrdMap`] alone would waste memory: ascending keys, such as inode numbers, cookies and log indexes, leave every
+//! node of its B-tree half empty. So this map stores neighbouring items together in a *run*, a sorted vector whose
+//! capacity follows its length, and only the runs are in an `OrdMap`. Runs also let the map load sorted items without a
+//! search for each one.
 //!
 //! Decision: short runs are not merged. A run with one item takes about as much memory as an item in the emptiest node
 //! of an `OrdMap`. Cost: after most items were removed, the remaining ones take more memory until the next start.
@@ -15,13 +15,11 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-/// The most items in a run. The first change after a clone copies a whole run, and longer runs would save little
-/// memory.
+/// The first change after a clone copies a whole run, and longer runs would save little memory.
 pub(crate) const RUN_ITEMS_MAX: usize = 32;
 
 type Run<K, V> = Arc<Vec<(K, V)>>;
 
-/// A clone shares all data with its original. Changes of one do not affect the other.
 #[derive(Clone)]
 pub(crate) struct PackedMap<K, V> {
     /// Each run is sorted and not empty, and is stored under a *run key*. The keys of its items are at or above that
@@ -54,9 +52,8 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
         self.runs.values().flat_map(|run| run.iter()).map(|(key, value)| (key, value))
     }
 
-    /// The items in a range of keys, in order.
     pub(crate) fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
-        // The run that contains the start of the range may have a lower run key, so the search begins at that run key.
+        // The run that contains the start of the range may have a lower run key.
         let start = match range.start_bound() {
             Included(key) | Excluded(key) => self.run_of(key).map_or(Unbounded, |(run_key, _)| Included(run_key)),
             Unbounded => Unbounded,
@@ -65,7 +62,6 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
         runs.flat_map(move |(_, run)| within(run, &range)).map(|(key, value)| (key, value))
     }
 
-    /// Insert an item. Returns the value that it replaced.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let run_key = match self.run_of(&key) {
             Some((run_key, _)) => run_key.clone(),
@@ -85,7 +81,6 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
                 self.len = self.len.saturating_add(1);
                 None
             }
-            // The run is full. Split it in two, and try again.
             Err(_) => {
                 let (lower, upper) = run.split_at(RUN_ITEMS_MAX / 2);
                 let upper = upper.to_vec();
@@ -116,7 +111,7 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
         last.into_iter().chain(items).is_sorted_by(|(a, _), (b, _)| a < b)
     }
 
-    /// Insert many items. Much faster than single insertions if the map [can append](Self::can_append) them.
+    /// Much faster than single insertions if the map [can append](Self::can_append) the items.
     pub(crate) fn extend(&mut self, items: impl IntoIterator<Item = (K, V)>) {
         let mut items = items.into_iter().peekable();
         while items.peek().is_some() {
@@ -133,10 +128,8 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
         }
     }
 
-    /// The run to which a key belongs, with the key of that run. `None` if the key is below all runs.
-    ///
-    /// The last run is tried first, because a search of the `OrdMap` allocates memory. New items usually belong to the
-    /// last run, and a small map has no other.
+    /// The run to which a key belongs, with its run key. The last run is tried first, because a search of the `OrdMap`
+    /// allocates memory, and new items usually belong there.
     fn run_of(&self, key: &K) -> Option<(&K, &Run<K, V>)> {
         match self.runs.get_max()? {
             (last_run_key, run) if last_run_key <= key => Some((last_run_key, run)),
@@ -160,8 +153,7 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
     }
 }
 
-/// A key, its value in the first of two compared maps, and its value in the second. `None` means that the map lacks the
-/// key.
+/// A key, its value in the first of two compared maps, and its value in the second.
 pub(crate) type Difference<'a, K, V> = (&'a K, Option<&'a V>, Option<&'a V>);
 
 impl<K: Ord + Clone, V: Clone + Eq> PackedMap<K, V> {
@@ -212,14 +204,13 @@ impl<K: Ord + Clone, V: Clone + PartialEq> PartialEq for PackedMap<K, V> {
     }
 }
 
-/// The items of a run, for changing them. The run is copied first if a clone of the map shares it.
+/// The run is copied first if a clone of the map shares it.
 fn writable<K: Clone, V: Clone>(run: &mut Run<K, V>) -> &mut Vec<(K, V)> {
     writable_with_space(run, 0)
 }
 
-/// As [`writable`], with space for `more` items. The capacity becomes the smallest power of two that suffices, so a run
-/// also shrinks after removals. Only powers of two are used, because allocations of many different sizes leave gaps in
-/// the heap.
+/// As [`writable`], with space for `more` items. The capacity becomes the smallest power of two that suffices, because
+/// allocations of many different sizes leave gaps in the heap.
 fn writable_with_space<K: Clone, V: Clone>(run: &mut Run<K, V>, more: usize) -> &mut Vec<(K, V)> {
     let capacity = run.len().saturating_add(more).next_power_of_two();
     let is_shared = Arc::get_mut(run).is_none();
@@ -236,7 +227,6 @@ fn search<K: Ord, V>(run: &[(K, V)], key: &K) -> Result<usize, usize> {
     run.binary_search_by(|(other, _)| other.cmp(key))
 }
 
-/// The items of a run whose keys are in the range.
 fn within<'a, K: Ord, V>(run: &'a [(K, V)], range: &impl RangeBounds<K>) -> &'a [(K, V)] {
     let from_start = (range.start_bound(), Unbounded);
     let up_to_end = (Unbounded, range.end_bound());

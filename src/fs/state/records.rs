@@ -1,19 +1,19 @@
-//! The small records that the replicated state keeps in its maps: directory entries, extents, sessions and nodes.
+//! The small records that the state keeps in its maps.
 
 use crate::{ClusterTime, Ino, LogIndex, NodeStart, Sequence};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A directory entry. Its key in the map is the directory and the name.
+/// A directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dentry {
     pub(crate) ino: Ino,
-    /// Position of the entry in listings of the directory.
+    /// The *cookie* is the position of the entry in listings. An entry keeps it as long as it exists, and a new entry
+    /// gets a higher one.
     pub(crate) cookie: u64,
 }
 
-/// A range of a file whose data is in the *body* of a log entry: the raw bytes that follow the entry's command. Its key
-/// in the map is the file and the offset in that file.
+/// An *extent* maps a range of a file to its data in the body of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
     pub(crate) length: u32,
@@ -43,27 +43,24 @@ impl Extent {
     }
 }
 
-/// The session of one client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     /// The client's description of itself, for users.
     pub(crate) label: Arc<str>,
     /// The cluster time of the last request that has renewed the session.
     pub(crate) last_seen: ClusterTime,
-    /// The client numbers its requests. This is the lowest number of a request whose reply the client may still need.
+    /// See [`Request::first_outstanding`](crate::Request::first_outstanding).
     pub(crate) first_outstanding: Sequence,
-    /// How many replies the state keeps for the session, in case the client repeats a request.
+    /// How many replies the state keeps for the session.
     pub(crate) kept: u32,
 }
 
-/// What the cluster knows about one of its nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// Whether the node is a member. If not, only its id has been allocated.
+    /// If not, only the id of the node has been allocated.
     pub(crate) member: bool,
     /// The last known start of the node's process.
     pub(crate) start: Option<NodeStart>,
-    /// The node's log is known to be durable up to here. A node that starts with a shorter log has lost entries, and is
-    /// rejected.
+    /// The node's log is known to be durable up to here.
     pub(crate) holds: LogIndex,
 }

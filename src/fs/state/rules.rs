@@ -26,17 +26,16 @@ impl Rules {
         self.0 >= 6
     }
 
-    /// The session of a `keelfs lock` holds no orphan except the file that it has locked.
+    /// The session of a `keelfs lock` keeps no orphan except the file that it has locked.
     pub fn lock_sessions_hold_few_orphans(self) -> bool {
         self.0 >= 8
     }
 
-    /// A silent holder keeps its delegation while nobody needs it, and the state lists the lost delegations.
+    /// A silent borrower gets courtesy, and the state lists the lost delegations.
     pub fn has_courtesy(self) -> bool {
         self.0 >= COURTESY_FORMAT
     }
 
-    /// A snapshot keeps no inodes without a name.
     pub fn snapshots_omit_orphans(self) -> bool {
         self.0 >= 11
     }
@@ -46,13 +45,11 @@ impl Rules {
         self.0 >= CORRECTED_CLOCK_FORMAT
     }
 
-    /// A merge compares files by their *fingerprints*: hashes of their extents that defragmentation does not change.
-    /// Earlier, it compared the extents themselves.
+    /// A merge compares files by their fingerprints. Earlier, it compared the extents themselves.
     pub fn compares_fingerprints(self) -> bool {
         self.0 >= 13
     }
 
-    /// The rules for drafts apply.
     pub fn has_drafts(self) -> bool {
         self.0 >= 16
     }

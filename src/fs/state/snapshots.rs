@@ -1,11 +1,5 @@
 //! The list of snapshots, and their schedules.
 //!
-//! A snapshot keeps the file system as it was at one log entry, for users to read. It is not a Raft snapshot. It
-//! consists of a [`SnapshotRecord`] and a *tree*: a clone of the state without its sessions, locks and nodes. The clone
-//! shares all unchanged items with the live state.
-//!
-//! A *schedule* takes snapshots at an interval, and keeps a fixed number of them.
-//!
 //! The type parameter `Tree` is always `State`. It is a parameter only so that this file need not import `State`.
 
 use super::hash::hash_of;
@@ -22,26 +16,19 @@ pub(crate) struct Snapshots<Tree> {
     list: Arc<Vec<Snapshot<Tree>>>,
     /// The sum of the hashes of the records in the list.
     hash: u128,
-    /// The schedules, by name.
     pub schedules: HashedMap<Name, Schedule>,
     pub counters: Counters,
     /// When an earlier release has last deleted scheduled snapshots to make room.
     pub early_deletion: Option<EarlyDeletion>,
 }
 
-/// The numbers that belong to all snapshots together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
     /// The next snapshot gets the first free [number](SnapshotRecord::number) from this one on.
     pub(crate) next_number: u32,
-    /// The limit of the memory of all snapshots.
     pub(crate) memory_bytes_max: u64,
-    /// How many extents were copied between files while there were snapshots. The snapshots' memory is estimated by
-    /// comparing their trees, and this count covers what the comparison can miss:
-    ///
-    /// 1. A snapshot and the live tree share a map that counts the bytes in use of each *body* (an entry's file data).
-    /// 2. Copying an extent changes a count, so the live tree gets its own copy of that part of the map.
-    /// 3. The copied extent is deleted. The trees are equal again, but that part still takes memory twice.
+    /// How many extents were copied between files while there were snapshots. `State::body_index_charge` needs this
+    /// count.
     pub(crate) shared_extents: u64,
 }
 
@@ -49,20 +36,17 @@ pub struct Counters {
 pub(crate) struct Snapshot<Tree> {
     pub record: SnapshotRecord,
     pub tree: Arc<Tree>,
-    /// Caches the *charge*: the estimated memory that this snapshot takes beyond its successor, the next newer
-    /// snapshot. When the successor changes, the snapshot gets a new, empty cell. The old cell stays as it is, because
-    /// clones of the state share it, and may still have the old successor.
+    /// Caches the charge against the next newer snapshot. When that successor changes, the snapshot gets a new, empty
+    /// cell, because clones of the state share the old cell, and may still have the old successor.
     pub charge: Arc<OnceLock<u64>>,
 }
 
-/// The metadata of one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotRecord {
     pub(crate) name: Name,
-    /// The schedule that has taken the snapshot. `None` for a manual snapshot.
+    /// `None` for a manual snapshot.
     pub(crate) schedule: Option<Name>,
-    /// Identifies the snapshot. Clients see the snapshot's inodes under inode numbers that have this number in their
-    /// upper bits.
+    /// The number in the upper bits of the snapshot's inode numbers.
     pub(crate) number: u32,
     /// The entry that has taken the snapshot. `cluster` and `clock` are the times of that entry.
     pub(crate) index: LogIndex,
@@ -75,7 +59,7 @@ pub struct SnapshotRecord {
 }
 
 impl SnapshotRecord {
-    /// Whether an early deletion may take this snapshot. `spared` are the indexes of snapshots that must stay.
+    /// Whether an early deletion may take this snapshot.
     pub(crate) fn is_expendable(&self, spared: &BTreeSet<LogIndex>) -> bool {
         self.schedule.is_some() && !spared.contains(&self.index)
     }
@@ -88,7 +72,7 @@ impl Default for Counters {
 }
 
 impl<Tree: Clone> Snapshots<Tree> {
-    /// All snapshots, oldest first.
+    /// Oldest first.
     pub fn all(&self) -> &[Snapshot<Tree>] {
         &self.list
     }
@@ -101,7 +85,6 @@ impl<Tree: Clone> Snapshots<Tree> {
     pub fn push(&mut self, record: SnapshotRecord, tree: Tree) {
         self.hash = self.hash.wrapping_add(hash_of(&record));
         let list = Arc::make_mut(&mut self.list);
-        // The snapshot that was the newest gets a successor, so it needs a new cell for its charge.
         if let Some(older) = list.last_mut() {
             older.charge = Arc::default();
         }
@@ -113,7 +96,6 @@ impl<Tree: Clone> Snapshots<Tree> {
         for snapshot in self.list.iter() {
             if is_removed(&snapshot.record) {
                 self.hash = self.hash.wrapping_sub(hash_of(&snapshot.record));
-                // The previous snapshot gets another successor, so it needs a new cell for its charge.
                 if let Some(older) = kept.last_mut() {
                     older.charge = Arc::default();
                 }
@@ -124,8 +106,7 @@ impl<Tree: Clone> Snapshots<Tree> {
         self.list = Arc::new(kept);
     }
 
-    /// The index of the newest snapshot of each schedule. An early deletion spares these.
-    /// `running` is a schedule that is about to take a newer snapshot, so none of its present snapshots is listed.
+    /// The index of the newest snapshot of each schedule, except of `running`, which is about to take a newer one.
     pub(crate) fn newest_of_schedules(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
         let mut newest = BTreeMap::new();
         for record in self.records() {
@@ -138,7 +119,6 @@ impl<Tree: Clone> Snapshots<Tree> {
         newest.into_values().collect()
     }
 
-    /// Remove the scheduled snapshots up to the index `through`, except those in `spared`.
     pub(crate) fn remove_expendable(&mut self, through: LogIndex, spared: &BTreeSet<LogIndex>) {
         self.remove(|record| record.is_expendable(spared) && record.index <= through);
     }
@@ -155,7 +135,6 @@ impl<Tree: Clone> Snapshots<Tree> {
         }
     }
 
-    /// Add to [`Counters::shared_extents`] that so many extents were copied from one file to another.
     pub(crate) fn count_shared_extents(&mut self, extents: usize) {
         if !self.list.is_empty() {
             self.counters.shared_extents = self.counters.shared_extents.saturating_add(extents as u64);

@@ -1,20 +1,16 @@
 //! The hash of the whole state, by which replicas find out whether they have diverged.
 //!
-//! Each map keeps a digest of its items up to date, so the hash only combines a few numbers.
-//!
 //! Nodes of different releases compare their hashes, so a new part of the state must not change the hash of a state
-//! that an earlier release can have. Most parts therefore count only from the format that has introduced them: the
-//! quotas, for example, from format 5 on. A few parts count only while they are present, in any format.
+//! that an earlier release can have. Most parts therefore count only from the format that has introduced them. A few
+//! count only while they are present.
 
 use super::State;
 use super::hash::hash_of;
 use crate::{DELEGATIONS_FORMAT, FORMAT_MIN, OUTAGES_FORMAT, SNAPSHOTS_FORMAT};
 
 impl State {
-    /// 128-bit hash of the whole state, maintained incrementally. Replicas with equal `applied` have equal hashes.
+    /// Cheap, because each map maintains its digest. Replicas with equal `applied` have equal hashes.
     pub fn hash(&self) -> u128 {
-        // These two parts count only while they are present: the record of the witnesses, and the record of when
-        // scheduled snapshots were last deleted early to make room.
         let mut hash = self.hash_by_format();
         if let Some(witnesses) = &self.witnesses {
             hash = hash_of(&(hash, witnesses));
@@ -25,13 +21,10 @@ impl State {
         hash
     }
 
-    /// The hash of the parts that every state of this format has. Nodes with different builds compare hashes, so the
-    /// formula of a released format never changes. Each later format with a new part has extended the formula instead.
+    /// The formula of a released format never changes.
     fn hash_by_format(&self) -> u128 {
         let format = self.format;
 
-        // Formats 2 (`FORMAT_MIN`) to 8. The hash has included the number of the format since 3, the quotas since 5,
-        // the next fencing token since 6, and the lifetimes of sessions since 7.
         let oldest_parts = self.hash_of_oldest_parts();
         let quotas = self.quotas.digest();
         let next_token = self.locks.next_token();
@@ -43,9 +36,7 @@ impl State {
             _ => hash_of(&(oldest_parts, format, [quotas, self.lifetimes.digest()], next_token)),
         };
 
-        // Each later format has added a part: delegations (9), snapshots (10), the records of lost write-behind queues
-        // (11), the corrections of defragmented files (12) and outages (13). The last arm is for format 11 and all
-        // later ones.
+        // The last arm is for format 11 and all later ones.
         let delegations = self.delegations.digests();
         match format {
             ..DELEGATIONS_FORMAT => base,
@@ -59,13 +50,11 @@ impl State {
         }
     }
 
-    /// Add the *corrections* to a hash. A defragmented file has such a number, so that a restore still recognizes the
-    /// file as equal to its copy. If there are no corrections, the hash stays as it was in the formats before them.
+    /// Without corrections, the hash stays as it was in the formats before them.
     pub(super) fn with_corrections(&self, hash: u128) -> u128 {
         if self.corrections.len() == 0 { hash } else { hash_of(&(hash, self.corrections.digest())) }
     }
 
-    /// The hash of the parts that the oldest format has.
     fn hash_of_oldest_parts(&self) -> u128 {
         hash_of(&(
             (self.applied, self.cluster, self.wall, self.next_ino, self.next_node),

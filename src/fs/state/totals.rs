@@ -20,7 +20,6 @@ pub(crate) struct Total {
 impl Total {
     pub(crate) const ZERO: Total = Total { files: 0, bytes: 0 };
 
-    /// One name of a file with so many bytes.
     pub(crate) fn file(bytes: u64) -> Total {
         Total { files: 1, bytes }
     }
@@ -38,12 +37,10 @@ impl Total {
     }
 }
 
-/// A directory entry, as [`Totals::count`] needs it.
 pub(crate) struct Counted {
     pub(crate) directory: Ino,
     pub(crate) ino: Ino,
     pub(crate) is_directory: bool,
-    /// The bytes of data of the inode `ino`.
     pub(crate) bytes: u64,
 }
 
@@ -63,14 +60,12 @@ impl Totals {
         };
     }
 
-    /// Count all entries of a tree.
     pub(crate) fn count(entries: impl Iterator<Item = Counted>) -> Totals {
         let mut totals = BTreeMap::<Ino, Total>::new();
         let mut parents = BTreeMap::<Ino, Ino>::new();
         // For each directory, how many of its subdirectories have not been added to its total yet.
         let mut pending = BTreeMap::<Ino, u64>::new();
 
-        // Count each entry in its own directory.
         for entry in entries {
             add_to(&mut totals, entry.directory, Total::file(entry.bytes));
             if entry.is_directory {

@@ -1,18 +1,16 @@
-//! What a command changes, and what an answer depends on.
+//! What a command changes, and what an answer depends on, so that caches can tell which log entries outdate an answer.
 //!
-//! Caches use this to find out which log entries outdate an answer. A command *touches* the objects (inodes and names)
-//! that it may change, and an answer *depends* on the objects from which it was computed. For example, a mount has
-//! cached the lookup of `/a`, which depends on the name `a` in the root, and on the inode of the file. A `Write` to the
-//! file touches that inode, and an `Unlink` touches that name, so either entry invalidates the answer. A command may
-//! touch more than it changes, but never less.
+//! An *object* is an inode or a name. A command *touches* the objects that it may change. It may touch more than it
+//! changes, but never less. The *dependencies* of an answer are the objects from which it was computed. For example,
+//! the lookup of `/a` depends on the name `a` in the root, which an `Unlink` touches, and on the inode of the file,
+//! which a `Write` touches.
 //!
 //! Two rules connect inodes and names:
 //!
-//! * An answer about an inode also depends on each name that refers to the inode. For example, `Put` replaces the
-//!   content of the file `/a`. The command has no inode number for the file, and so touches only the name and its
-//!   directory. Because of this rule, the file's cached attributes are invalidated nevertheless.
-//! * A command that touches a name also touches its directory. So an answer about a file with many hard links need not
-//!   list them all. It lists [`DEPENDENT_NAMES_MAX`] names, and instead of the remaining names only their directories.
+//! * An answer about an inode also depends on each name that refers to the inode, because a command such as `Put` has
+//!   no inode number, and touches only the name and its directory.
+//! * A command that touches a name also touches its directory. So an answer about a file with many hard links lists
+//!   [`DEPENDENT_NAMES_MAX`] names, and instead of the remaining names only their directories.
 
 use super::State;
 use crate::interface::description::Operand;
@@ -23,7 +21,6 @@ use keelfs_base::limits::{DEPENDENT_DIRECTORIES_MAX, DEPENDENT_NAMES_MAX, OBJECT
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A part of the state that entries touch and answers depend on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Object {
     /// An inode with its attributes and its content. The content of a directory is its list of names.
@@ -35,12 +32,10 @@ pub enum Object {
 /// Stands for all snapshots, and for everything in them.
 pub(crate) const SNAPSHOTS: Object = Object::Inode(Ino::SNAPSHOTS);
 
-/// An answer must not be cached.
 struct Uncacheable;
 
 impl Command {
-    /// What this command touches. `None` if the command alone does not tell, as for the end of a session. Then
-    /// [`State::touched`] has the answer.
+    /// `None` if the command alone does not tell what it touches. Then [`State::touched`] has the answer.
     pub fn touched(&self) -> Option<Vec<Object>> {
         let description = self.describe();
         let mut objects = Vec::new();
@@ -64,10 +59,8 @@ impl Command {
     }
 }
 
-/// The object that stands for all names that a directory does not have. A cached "no such name" depends on this object.
-///
-/// Only the grant of a *delegation* touches this object. A delegation lets one mount create names in the directory
-/// before the log has entries for them. So no other cache may go on saying that a name is missing.
+/// The object that stands for all names that a directory does not have. Only a grant touches it: the borrower may
+/// create names before the log has them, so no other cache may go on saying that a name is missing.
 ///
 /// The object is encoded as an inode whose number has the top bit set, so that earlier releases can decode it.
 fn missing_names(directory: Ino) -> Object {
@@ -90,7 +83,7 @@ impl State {
                 at_most(limit, self.touched_by_exchange(*directory, *inner))
             }
             Command::Restore(RestoreStep::Merge { directory, name, inner, only_adds, .. }) => {
-                // The plan says which names the merge would move. Without a plan, the merge is refused.
+                // Without a plan, the merge is refused.
                 let plan = self.plan_merge(*directory, name, *inner, *only_adds);
                 at_most(limit, plan.iter().flat_map(|plan| plan.touched()))
             }
@@ -105,22 +98,20 @@ impl State {
         }
     }
 
-    /// What the end of a session touches: its ephemeral files, and the orphans that it may have open. Both may be
-    /// deleted.
+    /// The end of a session may delete its ephemeral files and its orphans.
     fn touched_by_end(&self, session: SessionId) -> impl Iterator<Item = Object> + '_ {
         let ephemerals = self.derived.ephemerals_of(session).flat_map(|ino| self.touched_by_removal(ino));
         let orphans = self.holds_of(session).map(Object::Inode);
         ephemerals.chain(orphans)
     }
 
-    /// What the removal of all names of an inode touches: the inode, its names, and their directories.
     fn touched_by_removal(&self, ino: Ino) -> impl Iterator<Item = Object> + '_ {
         let names = self.links_of(ino).flat_map(|(parent, name)| [Object::Inode(parent), Object::Name(parent, name)]);
         [Object::Inode(ino)].into_iter().chain(names)
     }
 
-    /// What an answer of this state depends on. `None` means that the answer must not be cached: it depends on the
-    /// time, on too many objects, or on an inode that this state does not have.
+    /// `None` means that the answer must not be cached: it depends on the time, on too many objects, or on an inode
+    /// that this state does not have.
     pub fn dependencies(&self, query: &Query, answer: &Result<Answer, Refusal>) -> Option<Vec<Object>> {
         self.list_dependencies(query, answer).ok()
     }
@@ -166,7 +157,7 @@ impl State {
         Ok(found)
     }
 
-    /// Add to `found` what an answer about this inode depends on. Fails if there are too many objects.
+    /// Fails if there are too many objects.
     fn add_inode_and_names(&self, ino: Ino, found: &mut Vec<Object>) -> Result<(), Uncacheable> {
         found.push(Object::Inode(ino));
         let mut names = self.links_of(ino);
@@ -181,20 +172,19 @@ impl State {
     }
 
     /// Whether this inode exists, and has no extended attributes, which include access lists. The inode may be in a
-    /// snapshot, whose tree stores it under the number that it had in the live tree.
+    /// snapshot.
     pub fn has_no_xattrs(&self, ino: Ino) -> bool {
         self.tree_of(ino).and_then(|tree| tree.inode(ino.live())).is_ok_and(|inode| inode.xattr_bytes == 0)
     }
 }
 
-/// Collect the objects. `None` if there are more than `limit`.
+/// `None` if there are more than `limit` objects.
 pub(crate) fn at_most(limit: usize, mut objects: impl Iterator<Item = Object>) -> Option<Vec<Object>> {
     let found = objects.by_ref().take(limit).collect();
     objects.next().is_none().then_some(found)
 }
 
-/// Whether this answer about an extended attribute may change although its inode is not touched: with the time, or with
-/// a lock. That can happen only to the *virtual* attributes `user.keelfs.*`, which are computed when they are read.
+/// Whether this answer about an attribute may change although its inode is not touched: with the time, or with a lock.
 fn is_volatile(name: &[u8], answer: &Result<Answer, Refusal>) -> bool {
     let Some(short_name) = syntax::virtual_name(name) else { return false };
     match Virtual::named(short_name) {

@@ -12,8 +12,8 @@ use crate::{Ino, LogIndex, Refusal};
 pub(crate) type Snapshot = snapshots::Snapshot<State>;
 
 impl State {
-    /// The hash of all the maps that the tree of a snapshot has: the five below, and [`State::corrections`]. A snapshot
-    /// records this hash when it is taken, so that the tree can be verified later.
+    /// The hash of all the maps that the tree of a snapshot has. A snapshot records it, so that the tree can be
+    /// verified later.
     pub(crate) fn tree_hash(&self) -> u128 {
         let State { inodes, dentries, extents, xattrs, quotas, .. } = self;
         let digests = [inodes.digest(), dentries.digest(), extents.digest(), xattrs.digest(), quotas.digest()];
@@ -28,8 +28,7 @@ impl State {
         hash_of(&[self.inodes.digest(), self.dentries.digest(), self.xattrs.digest(), self.quotas.digest()])
     }
 
-    /// A clone of this tree for the snapshot with this record. The clone has only the maps and indexes that describe
-    /// files, and takes its log index and its times from the record.
+    /// A clone of this tree for the snapshot with this record.
     pub(crate) fn frozen(&self, record: &SnapshotRecord) -> State {
         let State { format, next_ino, inodes, dentries, extents, xattrs, quotas, corrections, derived, .. } =
             self.clone();
@@ -51,14 +50,12 @@ impl State {
             derived: Derived { cookies, links, bodies, allocated, ..Derived::default() },
             ..State::without_root()
         };
-        // The tree has no snapshots of its own, but keeps the count of the extents that had been copied between files.
-        // `queries/snapshot_sizes.rs` needs that count to estimate how much memory the snapshot takes.
+        // `queries/snapshot_sizes.rs` needs this count.
         tree.snapshots.counters.shared_extents = record.shared_extents;
         tree
     }
 
-    /// The tree that an inode is in. The number of an inode in a snapshot contains the number of that snapshot. All
-    /// other inodes are in this tree.
+    /// The tree that an inode is in.
     pub(crate) fn tree_of(&self, ino: Ino) -> Result<&State, Refusal> {
         let Some(number) = ino.snapshot() else { return Ok(self) };
         let found = self.snapshots.all().iter().find(|snapshot| snapshot.record.number == number);
@@ -70,7 +67,7 @@ impl State {
         [self].into_iter().chain(self.snapshots.all().iter().rev().map(|snapshot| &*snapshot.tree))
     }
 
-    /// Whether a snapshot uses any of the file data that the log entry `index` carries: its *body*.
+    /// Whether a snapshot uses the body of this entry.
     pub(crate) fn is_in_snapshot(&self, index: LogIndex) -> bool {
         let newest_first = self.snapshots.all().iter().rev().map(|snapshot| &snapshot.tree);
         // Only a snapshot that was taken after the entry can use its body.
@@ -78,10 +75,8 @@ impl State {
         taken_later.any(|tree| tree.derived.bodies.contains_key(&index))
     }
 
-    /// Each snapshot with the next newer tree, from the newest to the oldest. The first pair is the newest snapshot
-    /// and the live tree.
+    /// Each snapshot with the next newer tree, from the newest to the oldest.
     pub(crate) fn with_newer_trees(&self) -> impl Iterator<Item = (&Snapshot, &State)> {
-        // `trees` yields the same snapshots after the live tree, so `zip` pairs each snapshot with the tree before it.
         self.snapshots.all().iter().rev().zip(self.trees())
     }
 }

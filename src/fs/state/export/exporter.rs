@@ -1,8 +1,5 @@
-//! Turning a state into a sequence of bounded items, which a node writes to a Raft snapshot.
-//!
-//! Each map is cut into batches of about [`ITEM_BYTES`]. For example, a million inodes become some hundred `Inodes`
-//! items. An item is produced only when the caller asks for it, so an export needs little memory. The comment of
-//! [`export`](super) gives the order of the items.
+//! Turning a state into a sequence of bounded items. An item is produced only when the caller asks for it, so an export
+//! needs little memory.
 
 use super::item::{Header, Item};
 use crate::state::State;
@@ -18,13 +15,12 @@ use std::iter::{Peekable, once};
 
 /// Limit of the data in one item, by an upper estimate of its encoded size. A single element may exceed it.
 const ITEM_BYTES: usize = 512 << 10;
-/// Upper estimate of the encoded size of one element, in bytes, without names and values.
+/// Upper estimate of the encoded size of one element, without names and values.
 const FIXED_BYTES: usize = 256;
-/// Upper estimate of the encoded size of one lock, in bytes.
+/// Upper estimate of the encoded size of one lock.
 const LOCK_BYTES: usize = 64;
 
 impl State {
-    /// The whole state as a sequence of bounded items, in a fixed order.
     pub fn export(&self) -> impl Iterator<Item = Item> + '_ {
         // The iterator of `snapshot_items` is a large value. Without the box, the calls of `chain` would copy it.
         let snapshots: Box<dyn Iterator<Item = Item> + Send> = Box::new(self.snapshot_items());
@@ -42,7 +38,6 @@ impl State {
         let extents = self.extents.iter().map(|((ino, offset), extent)| (*ino, *offset, *extent));
         let xattrs = self.xattrs.iter().map(|((ino, name), value)| (*ino, name.clone(), value.clone()));
 
-        // Each closure returns the bytes of an element that vary in size. For an inode, that is a symlink's target.
         batches(inodes, |(_, inode)| inode.target_bytes())
             .map(Item::Inodes)
             .chain(batches(dentries, |(_, name, _)| name.as_bytes().len()).map(Item::Dentries))
@@ -68,7 +63,7 @@ impl State {
         let nodes = self.nodes.iter().map(|(node, record)| (*node, record.clone()));
         let locks = self.locks.export().map(|(ino, locks)| (ino, locks.clone()));
         let quotas = self.quotas.iter().map(|(ino, quota)| (*ino, *quota));
-        // The counter for the fencing tokens of locks. Older formats leave it at 0, and export no item for it.
+        // Older formats leave this counter at 0, and export no item for it.
         let next_token = Some(self.locks.next_token()).filter(|token| *token > 0);
         let lifetimes = self.lifetimes.iter().map(|(id, ns)| (*id, *ns));
         let corrections = self.corrections.iter().map(|(ino, correction)| (*ino, *correction));
@@ -85,9 +80,6 @@ impl State {
             .chain(self.witnesses.as_deref().cloned().map(Item::Witnesses))
     }
 
-    /// The items for the snapshots that users take of the tree: first the settings, and then the snapshots, the newest
-    /// first. A snapshot shares most of its data with the next newer tree, which for the newest snapshot is the live
-    /// tree. So only the differences from that tree are exported, as `Older` items.
     fn snapshot_items(&self) -> impl Iterator<Item = Item> + '_ {
         let Snapshots { schedules, counters, early_deletion, .. } = &self.snapshots;
         let schedules = schedules.iter().map(|(name, schedule)| (name.clone(), schedule.clone()));
@@ -150,7 +142,7 @@ fn loss_bytes(loss: &Loss) -> usize {
     loss.paths.iter().map(Bytes::len).fold(loss.label.len(), usize::saturating_add)
 }
 
-/// The size of the only part of a reply that can be large: the list of versions in the reply to a transaction.
+/// The size of the only part of a reply that can be large.
 fn versions_bytes(outcome: &Outcome) -> usize {
     match outcome {
         Ok(Reply::Committed { versions, .. }) => size_of_val(&versions[..]),
@@ -164,15 +156,14 @@ fn batches<I: Iterator>(items: I, bytes: impl Fn(&I::Item) -> usize) -> impl Ite
     std::iter::from_fn(move || next_batch(&mut items, &bytes))
 }
 
-/// As [`batches`], for elements of a fixed size.
 fn fixed_batches<I: Iterator>(items: I) -> impl Iterator<Item = Vec<I::Item>> {
     batches(items, |_| 0)
 }
 
-/// Take elements until the batch is full. The first element is taken whatever its size. `None` if no element is left.
+/// The first element is taken whatever its size.
 fn next_batch<I: Iterator>(items: &mut Peekable<I>, bytes: impl Fn(&I::Item) -> usize) -> Option<Vec<I::Item>> {
     let first = items.next()?;
-    // `FIXED_BYTES` is not counted for the first element. That is harmless: `ITEM_BYTES` is only an approximate limit.
+    // `FIXED_BYTES` is not counted for the first element, because the limit is only approximate.
     let mut batch_bytes = bytes(&first);
     let mut batch = vec![first];
     while let Some(item) = items.peek() {

@@ -1,25 +1,18 @@
-//! Building a state from the items of an [export](super), which is what a node does when it loads a Raft snapshot.
+//! Building a state from the items of an [export](super).
 //!
-//! The header comes first, and then the items that fill the maps of the live state. The snapshots of the tree, which
-//! users take, come last, the newest first. Each begins as a clone of the next newer tree, and its `Older` items say in
-//! what it differs from that tree.
-//!
-//! The importer checks that an export has a format that this build supports, starts with its header and finishes with
-//! `End`, and that the imported state has the hash that the header names. Among the numbered invariants of [`State`],
-//! these rules are I15.
+//! An export must have a format that this build supports, start with its header, finish with `End`, and give a state
+//! with the hash that the header names. These rules are invariant I15 of [`State`].
 
 use super::item::{Header, Item};
 use crate::state::State;
 use crate::state::snapshots::SnapshotRecord;
 use crate::{Broken, FORMAT, FORMAT_MIN, LogIndex};
 
-/// Builds a state from exported items. `finish` checks that the export is complete and that the hash matches.
 pub struct Importer {
     state: State,
     header: Option<Header>,
-    /// The snapshots of the tree so far, newest first, each with its tree.
+    /// Newest first.
     snapshots: Vec<(SnapshotRecord, State)>,
-    /// [`Item::End`] has arrived.
     ended: bool,
 }
 
@@ -63,14 +56,12 @@ impl Importer {
         }
     }
 
-    /// Begin the tree of a snapshot as a clone of the next newer tree. `frozen` makes that clone, with only the maps
-    /// that describe files. The following `Older` items change the clone.
+    /// Begin the tree of a snapshot as a clone of the next newer tree, which the following `Older` items change.
     fn begin_snapshot(&mut self, record: SnapshotRecord) -> Result<(), Broken> {
         let tree = match self.snapshots.last() {
             Some((newer, _)) if newer.index <= record.index => return Err(broken("the snapshots are not in order")),
             Some((_, newer_tree)) => newer_tree.frozen(&record),
-            // The newest snapshot begins as a clone of the live tree, whose items have all arrived. The clone needs
-            // some of the `derived` indexes, which are not exported. So compute them from the maps now.
+            // The live tree is complete, and its clone needs some of the derived indexes.
             None => {
                 self.state.derived = self.state.compute_derived();
                 self.state.frozen(&record)
@@ -92,9 +83,8 @@ impl Importer {
         self.state.applied = header.applied;
         self.state.cluster = header.cluster;
         self.state.wall = header.wall;
-        // A state has two wall times of its last entry. `clock` is what the leader's clock showed. `wall` is that time,
-        // adjusted so that it rises from entry to entry. Only `wall` is exported, so it stands in for `clock`. That
-        // cannot make replicas differ, because the next entry sets `clock` anew before its command is executed.
+        // Only `wall` is exported, so it stands in for `clock`. That cannot make replicas differ, because the next
+        // entry sets `clock` anew before its command is executed.
         self.state.clock = header.wall;
         self.state.next_ino = header.next_ino;
         self.state.next_node = header.next_node;
@@ -127,7 +117,6 @@ impl Importer {
 }
 
 impl State {
-    /// Add the data of an item to its map. The importer computes the derived indexes once all maps are complete.
     fn import(&mut self, item: Item) -> Result<(), Broken> {
         match item {
             // The importer handles these items itself.
@@ -162,8 +151,7 @@ impl State {
             Item::Mounts(items) => self.outages.mounts.extend(items.into_iter()),
             Item::Witnesses(witnesses) => self.witnesses = Some(witnesses.into()),
             Item::EarlyDeletion(deletion) => self.snapshots.early_deletion = Some(deletion),
-            // The next fencing token for a lock. It is 0 in a new state, so raising it sets it. `raise_tokens` takes a
-            // `LogIndex`, because a token is usually the index of the entry that grants the lock.
+            // The token is 0 in a new state, so raising it sets it.
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {

@@ -1,17 +1,11 @@
 //! Replicated advisory locks: `flock(2)`, `fcntl(2)` record locks and open file description locks, over all inodes.
 //!
-//! A lock belongs to an *owner* within a session: a process, or an open file. It covers a range of one inode, and is
-//! shared or exclusive. The locks of `flock(2)` are *flocks*, and all others are *POSIX locks*. A flock never conflicts
-//! with a POSIX lock. A request that conflicts is refused or queued. A command that releases a lock also grants the
-//! queued requests that it unblocks, in order, so every replica grants the same ones.
-//!
-//! Each exclusive grant gets a *fencing token*, which the code also calls its `generation`: a number above those of
-//! earlier grants, by which other services can refuse a former holder.
+//! The locks of `flock(2)` are *flocks*, and all others are *POSIX locks*. These two *families* never conflict with
+//! each other. A request that conflicts is refused or queued. A command that releases a lock also grants the queued
+//! requests that it unblocks, in order, so every replica grants the same ones. Each exclusive grant gets a fencing
+//! token, which the code also calls its `generation`.
 //!
 //! Deliberately absent: time. A lock ends when its owner releases it or its session ends; only sessions time out.
-//!
-//! [`inode`] has the locks of one inode, and [`table`] those of all inodes. [`commands`] changes them, [`queries`]
-//! reads them, and [`deadlocks`] finds the requests that would wait forever.
 //!
 //! Decisions:
 //! * A new request is checked against held locks only, not against the queue, as on Linux. Only among waiters does the

@@ -1,11 +1,4 @@
 //! Reading the locks: who holds what, and who waits.
-//!
-//! For example, a client whose request was queued asks with [`Locks::standing`] whether it has got the lock by now. If
-//! so, the answer has the lock's `generation`, which is its fencing token: a number that rises with each exclusive
-//! grant.
-//!
-//! A flock always covers the whole file, whatever range its request names. So the range of a request first passes
-//! through [`normalized_range`], which also refuses a range that ends before its start.
 
 use super::commands::normalized_range;
 use super::inode::{Claimant, InodeLocks};
@@ -14,15 +7,13 @@ use crate::{Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LockWai
 use std::collections::BTreeSet;
 
 impl Locks {
-    /// [`Query::TestLock`](crate::Query::TestLock): the first held lock that conflicts. `None` if the request would
-    /// not be blocked. Waiting requests do not count, because only held locks block a new request.
+    /// The first held lock that conflicts. Waiters do not count, because only held locks block a new request.
     pub fn test(&self, ino: Ino, request: LockHolder) -> Result<Option<LockHolder>, Refusal> {
         let request = LockHolder { range: normalized_range(request.owner, request.range)?, ..request };
         Ok(self.get(ino).and_then(|locks| locks.conflict(&request)).map(|held| held.lock))
     }
 
-    /// [`Query::LockStanding`](crate::Query::LockStanding): whether the owner holds this range, waits for it, or
-    /// neither. An owner that holds the range and waits to change its mode is `Waiting`.
+    /// An owner that holds the range and waits to change its mode is `Waiting`.
     pub fn standing(&self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> LockStatus {
         let (Ok(range), Some(locks)) = (normalized_range(owner, range), self.get(ino)) else {
             return LockStatus::Gone;
@@ -39,26 +30,24 @@ impl Locks {
         self.get(ino).map_or(0, InodeLocks::generation)
     }
 
-    /// Whether the exclusive lock with this fencing token is held on the inode.
     pub fn is_held(&self, ino: Ino, token: u64) -> bool {
         let mut held = self.get(ino).into_iter().flat_map(InodeLocks::held);
         held.any(|held| held.generation == token && held.lock.mode == LockMode::Exclusive)
     }
 
-    /// Held locks on the inode, sorted by the starts of their ranges.
+    /// Sorted by the starts of their ranges.
     pub fn held(&self, ino: Ino) -> impl Iterator<Item = LockHolder> + '_ {
         self.get(ino).into_iter().flat_map(|locks| locks.held().iter().map(|held| held.lock))
     }
 
-    /// Waiting requests on the inode, in order.
+    /// In the order of the queue.
     pub fn waiting(&self, ino: Ino) -> impl Iterator<Item = LockHolder> + '_ {
         self.get(ino).into_iter().flat_map(|locks| locks.waiting().iter().copied())
     }
 
     /// The waiting requests of a session, by inode.
     pub(crate) fn waits_of(&self, session: SessionId) -> impl Iterator<Item = LockWait> + '_ {
-        // The index `waits` has a pair of an owner and an inode for each wait, sorted by the owner's session first.
-        // `Posix(0)` sorts before all other owners, so the pairs of this session begin at `lowest_key`.
+        // `Posix(0)` sorts before all other owners.
         let lowest_key = (Claimant { session, owner: LockOwner::Posix(0) }, Ino(0));
         let waits = self.waits.range(lowest_key..).take_while(|(claimant, _)| claimant.session == session);
         let inodes: BTreeSet<Ino> = waits.map(|(_, ino)| *ino).collect();
@@ -73,15 +62,14 @@ impl Locks {
         self.sessions.range((session, Ino(0))..=(session, Ino(u64::MAX))).map(|(_, ino)| *ino)
     }
 
-    /// The locks of each inode from the number `first` on, in the order of the numbers. An inode that once had an
-    /// exclusive lock is listed even without locks, because it keeps its last fencing token.
+    /// The locks of each inode from the number `first` on. An inode that only keeps its last fencing token is listed
+    /// too.
     pub fn from(&self, first: Ino) -> impl Iterator<Item = (Ino, &InodeLocks)> {
         self.inodes.range(first..).map(|(ino, locks)| (*ino, &**locks))
     }
 
     /// The number of files with locks or waiting requests. A file counts once for each session that has some.
     pub fn locked_files(&self) -> usize {
-        // The index `sessions` has one item for each pair of a session and such a file.
         self.sessions.len()
     }
 

@@ -1,12 +1,4 @@
 //! The locks of all inodes, with their indexes, their hash, and the counter of fencing tokens.
-//!
-//! Every change goes through [`Locks::change`]. For example, an unlock only removes a range from the locks of one
-//! inode. `change` then grants the waiting requests that are no longer blocked, and updates the indexes and the hash.
-//! Replicas compare their hashes to detect that their states differ.
-//!
-//! A fencing token, or `generation`, is a number that rises with each exclusive grant, so that other services can
-//! refuse a former holder. All inodes share one counter, so that tokens also rise when a lock file is replaced by
-//! another inode.
 
 use super::inode::{Claimant, InodeLocks};
 use crate::state::hash::hash_of;
@@ -28,8 +20,7 @@ pub struct Locks {
     pub(super) inodes: OrdMap<Ino, Arc<InodeLocks>>,
     /// An index of the inodes on which each session holds a lock or waits for one.
     pub(super) sessions: OrdSet<(SessionId, Ino)>,
-    /// An index of the inodes on which each owner waits, for the detection of deadlocks. A [`Claimant`] is an owner
-    /// together with its session.
+    /// An index of the inodes on which each owner waits, for the detection of deadlocks.
     pub(super) waits: OrdSet<(Claimant, Ino)>,
     hash: u128,
     /// The lowest fencing token that the next exclusive grant, on any inode, may get. 0 before format 6.
@@ -41,8 +32,8 @@ impl Locks {
         self.next_token
     }
 
-    /// Let later exclusive grants get at least this index as their token. From format 6 on, the state calls
-    /// this before the command of each entry, so a token is usually the index of the entry that grants the lock.
+    /// Let later exclusive grants get at least this index as their token. From format 6 on, the state calls this before
+    /// the command of each entry.
     pub(crate) fn raise_tokens(&mut self, index: LogIndex) {
         self.next_token = self.next_token.max(index.0);
     }
@@ -59,8 +50,7 @@ impl Locks {
         let result = edit(&mut after);
 
         after.grant_waiters(self.next_token);
-        // The next token, on any inode, must be above those that this change has granted. But before format 6,
-        // each inode counts its own grants, and `next_token` must stay 0.
+        // Before format 6, each inode counts its own grants, and `next_token` must stay 0.
         let has_shared_token_sequence = self.next_token > 0;
         if has_shared_token_sequence {
             self.next_token = self.next_token.max(after.generation().saturating_add(1));
@@ -76,7 +66,6 @@ impl Locks {
         result
     }
 
-    /// Update `sessions` and `waits` after the locks of an inode have changed.
     fn reindex(&mut self, ino: Ino, before: &InodeLocks, after: &InodeLocks) {
         let old_sessions = sessions_of(before);
         let new_sessions = sessions_of(after);
@@ -97,7 +86,7 @@ impl Locks {
         }
     }
 
-    /// Hash of all locks, maintained incrementally. Equal contents have equal hashes, whatever changes led to them.
+    /// Equal contents have equal hashes, whatever changes led to them.
     pub fn hash(&self) -> u128 {
         self.hash
     }
@@ -107,7 +96,7 @@ impl Locks {
         self.inodes.iter().map(|(ino, locks)| (*ino, &**locks))
     }
 
-    /// Add an exported inode. Fails if it violates an invariant or was added before.
+    /// Fails if the inode violates an invariant or was added before.
     pub fn import(&mut self, ino: Ino, locks: InodeLocks) -> Result<(), Broken> {
         locks.check()?;
         if self.get(ino).is_some() {
@@ -142,8 +131,7 @@ fn waiters_of(locks: &InodeLocks) -> BTreeSet<Claimant> {
     locks.waiting().iter().map(Claimant::of).collect()
 }
 
-/// The hash of an inode's locks. It is 0 for the default value, which is not stored, so that the sum depends only on
-/// the stored inodes.
+/// 0 for the default value, which is not stored, so that the sum depends only on the stored inodes.
 fn hash_of_inode(ino: Ino, locks: &InodeLocks) -> u128 {
     if *locks == InodeLocks::default() {
         return 0;

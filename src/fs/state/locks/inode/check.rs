@@ -1,7 +1,4 @@
-//! The check that the locks of one inode are consistent. It runs when locks are imported, and when a state is checked.
-//!
-//! An inode has *held* locks, and a queue of *waiters*: requests that are not granted yet. Each failure names one of
-//! the invariants L1 to L6, which the comment of [`InodeLocks`] lists.
+//! The check of the invariants L1 to L6, which the comment of [`InodeLocks`] lists.
 
 use super::held::InodeLocks;
 use super::relations::{conflicts, order, overlap, overlap_or_adjacent, same_owner};
@@ -9,7 +6,6 @@ use crate::{Broken, LockHolder, LockMode, LockOwner, LockRange, ensure};
 use keelfs_base::limits::LOCKS_PER_INODE_MAX;
 
 impl InodeLocks {
-    /// Check L1 to L6.
     pub fn check(&self) -> Result<(), Broken> {
         let mut all = self.held.iter().map(|held| &held.lock).chain(&self.waiting);
         ensure("L1", all.all(is_valid), || "a lock has an invalid range or mode".into())?;
@@ -21,18 +17,14 @@ impl InodeLocks {
         })?;
         ensure("L3", !self.has_held_pair(conflicts), || "two held locks conflict".into())?;
 
-        // A waiter should have been granted, unless it conflicts with a held lock or with a waiter ahead of it.
         let all_blocked = self.waiting.iter().enumerate().all(|(position, waiter)| self.is_blocked(position, waiter));
         ensure("L4", all_blocked, || "a waiter is not blocked".into())?;
 
-        // A generation is a fencing token. The inode has that of its last exclusive grant, and tokens only rise.
         let generations_fit = self.held.iter().all(|held| held.generation <= self.generation);
         ensure("L5", generations_fit, || "a lock has a higher generation than the inode".into())?;
-        // The weight counts the held locks, and the locks that granting the waiters may add.
         ensure("L6", self.weight() <= LOCKS_PER_INODE_MAX, || "too many locks".into())
     }
 
-    /// Whether `test` is true for any two held locks.
     fn has_held_pair(&self, test: fn(&LockHolder, &LockHolder) -> bool) -> bool {
         self.held.iter().enumerate().any(|(position, first)| {
             let mut later = self.held.iter().skip(position.saturating_add(1));
@@ -41,16 +33,12 @@ impl InodeLocks {
     }
 }
 
-/// Whether such a lock can be held or waited for. Of the two families of locks, only POSIX locks (`fcntl(2)`) may cover
-/// a part of a file. A lock of `flock(2)` always covers the whole file.
 fn is_valid(lock: &LockHolder) -> bool {
     let whole = LockRange { start: 0, end: u64::MAX };
     let suits_family = matches!(lock.owner, LockOwner::Posix(_)) || lock.range == whole;
     lock.range.start <= lock.range.end && lock.mode != LockMode::Unlock && suits_family
 }
 
-/// Whether one owner must not hold these two locks separately. A new lock replaces what its owner holds in the same
-/// range, and is merged with the owner's adjacent ranges of the same mode.
 fn should_be_merged(a: &LockHolder, b: &LockHolder) -> bool {
     let adjoin_in_one_mode = a.mode == b.mode && overlap_or_adjacent(a.range, b.range);
     same_owner(a, b) && (overlap(a.range, b.range) || adjoin_in_one_mode)

@@ -1,14 +1,4 @@
 //! The locks of one inode, and the changes of its held ranges.
-//!
-//! A lock belongs to an *owner*, a process or an open file, within a session; a [`Claimant`] is that pair. A *waiter*
-//! is a queued request. The type [`LockHolder`] describes a request as well as a held lock. Ranges include their end.
-//!
-//! A new lock replaces what its owner holds in that range, and merges with the owner's adjacent ranges of the same
-//! mode. For example, an owner holds bytes 0 to 99 shared, and locks 40 to 49 exclusively. It then holds three ranges.
-//! If it locks 40 to 49 shared again, it holds one.
-//!
-//! The `generation` of a lock is its fencing token: a number that rises with each exclusive grant, so that other
-//! services can refuse a former holder.
 
 use super::relations::{Claimant, conflicts, hull, order, overlap, overlap_or_adjacent, remainder, same_owner};
 use crate::{LockHolder, LockMode, LockOwner, LockRange, SessionId};
@@ -19,7 +9,6 @@ use serde::{Deserialize, Serialize};
 /// into three, which adds two locks, and a grant must not fail for lack of space.
 const WAITER_WEIGHT: usize = 2;
 
-/// A held lock, with the fencing token of its grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldLock {
     pub lock: LockHolder,
@@ -64,10 +53,8 @@ impl InodeLocks {
     }
 
     /// Add a held lock. It replaces other locks of its owner in the range, and is merged with adjacent ones of the same
-    /// mode. Returns the fencing token of the grant, which the whole merged range gets.
-    ///
-    /// A shared grant gets the token of the inode's last exclusive grant. An exclusive grant gets a higher token. That
-    /// higher token is also at least `next_token`, which comes from a counter that all inodes share.
+    /// mode. Returns the fencing token, which the whole merged range gets. A shared grant gets the token of the inode's
+    /// last exclusive grant.
     pub fn grant(&mut self, request: &LockHolder, next_token: u64) -> u64 {
         if request.mode == LockMode::Exclusive {
             self.generation = self.generation.saturating_add(1).max(next_token);
@@ -102,14 +89,13 @@ impl InodeLocks {
         }
     }
 
-    /// Remove all locks and requests of a session.
     pub fn end_session(&mut self, session: SessionId) {
         self.held.retain(|held| held.lock.session != session);
         self.waiting.retain(|waiter| waiter.session != session);
     }
 
-    /// If the owner's locks together cover the whole range, the highest of their fencing tokens. Otherwise `None`. For
-    /// example, locks on 0 to 9 and on 10 to 19 cover 5 to 15, whatever their modes are.
+    /// The highest fencing token of the owner's locks, if together they cover the whole range, whatever their modes
+    /// are.
     pub fn covered(&self, claimant: Claimant, range: LockRange) -> Option<u64> {
         let own = self.held.iter().filter(|held| Claimant::of(&held.lock) == claimant);
         let mut first_uncovered = range.start;
@@ -149,13 +135,11 @@ impl InodeLocks {
         self.held.insert(position, held);
     }
 
-    /// Whether there is space for one more grant or waiter. An immediate grant may add two locks, just as that of a
-    /// waiter may, so both need [`WAITER_WEIGHT`].
+    /// Whether there is space for one more grant or waiter. Either may add two locks.
     pub fn has_space(&self) -> bool {
         self.weight().saturating_add(WAITER_WEIGHT) <= LOCKS_PER_INODE_MAX
     }
 
-    /// Whether an unlock of this range would split a held range and exceed the limit.
     pub fn unlock_would_exceed_limit(&self, request: &LockHolder) -> bool {
         let would_split = |held: &HeldLock| {
             let LockRange { start, end } = held.lock.range;
@@ -164,13 +148,11 @@ impl InodeLocks {
         self.weight() >= LOCKS_PER_INODE_MAX && self.held.iter().any(would_split)
     }
 
-    /// How much the locks and the waiters count towards [`LOCKS_PER_INODE_MAX`].
     pub(super) fn weight(&self) -> usize {
         self.held.len().saturating_add(self.waiting.len().saturating_mul(WAITER_WEIGHT))
     }
 }
 
-/// Whether a request replaces a part of this lock: the owner is the same, and the ranges overlap.
 pub(super) fn is_replaced_by(held: &HeldLock, request: &LockHolder) -> bool {
     same_owner(&held.lock, request) && overlap(held.lock.range, request.range)
 }

@@ -1,13 +1,9 @@
-//! How two locks or two ranges relate to each other.
-//!
-//! Ranges include their end. For example, 0 to 9 and 10 to 19 do not overlap, but are adjacent. There are two
-//! *families* of locks, which never conflict with each other: POSIX locks (`fcntl(2)`), and flocks (`flock(2)`).
+//! How two locks or two ranges relate to each other. Ranges include their end.
 
 use crate::{LockHolder, LockMode, LockOwner, LockRange, SessionId};
 
-/// The full identity of a lock's owner. A [`LockOwner`] is the kernel's number for a process or an open file, and two
-/// machines may use the same number, so the session is part of the identity. "Owner" in this file means this pair. Two
-/// owners of the same session conflict like owners of different sessions.
+/// The full identity of a lock's owner, because two machines may use the same [`LockOwner`]. Two owners of the same
+/// session conflict like owners of different sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Claimant {
     pub session: SessionId,
@@ -20,8 +16,6 @@ impl Claimant {
     }
 }
 
-/// Whether two locks cannot be held together: different owners of one family, overlapping ranges, at least one
-/// exclusive.
 pub fn conflicts(a: &LockHolder, b: &LockHolder) -> bool {
     let exclusive = a.mode == LockMode::Exclusive || b.mode == LockMode::Exclusive;
     exclusive && same_family(a.owner, b.owner) && !same_owner(a, b) && overlap(a.range, b.range)
@@ -39,7 +33,6 @@ pub(super) fn overlap(a: LockRange, b: LockRange) -> bool {
     a.start <= b.end && b.start <= a.end
 }
 
-/// Whether two ranges overlap or are adjacent.
 pub(super) fn overlap_or_adjacent(a: LockRange, b: LockRange) -> bool {
     a.start <= b.end.saturating_add(1) && b.start <= a.end.saturating_add(1)
 }
@@ -60,7 +53,6 @@ pub(super) fn remainder(range: LockRange, removed: LockRange) -> [Option<LockRan
     [before.map(|end| LockRange { start: range.start, end }), after.map(|start| LockRange { start, end: range.end })]
 }
 
-/// The key by which the held locks of an inode are sorted.
 pub(super) fn order(lock: &LockHolder) -> (u64, Claimant) {
     (lock.range.start, Claimant::of(lock))
 }

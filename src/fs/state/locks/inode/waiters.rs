@@ -1,21 +1,13 @@
-//! The queue of the requests that wait for a lock on one inode.
-//!
-//! A waiter is blocked by each conflicting held lock, and by each conflicting earlier waiter. For example, A holds a
-//! file exclusively. B waits for an exclusive lock, and then C for a shared one. When A unlocks, B gets its lock, and C
-//! waits for B.
-//!
-//! A *grant* turns a request into a held lock, which replaces whatever the same owner holds in that range. An owner is
-//! identified by a [`Claimant`]: the kernel's number for the owner, together with the session.
+//! The queue of the requests that wait for a lock on one inode. A *waiter* is blocked by each conflicting held lock,
+//! and by each conflicting earlier waiter.
 
 use super::held::{InodeLocks, is_replaced_by};
 use super::relations::{Claimant, conflicts, contains};
 use crate::{LockHolder, LockMode, LockOwner, LockRange};
 
 impl InodeLocks {
-    /// Append a request to the queue.
-    ///
     /// Two owners of a shared flock that both ask for an exclusive one would wait for each other forever. So an owner
-    /// that has to wait for a flock first loses the flock that it holds (`clear`), as `flock(2)` allows.
+    /// that has to wait for a flock first loses the flock that it holds.
     pub fn queue(&mut self, request: &LockHolder) {
         if matches!(request.owner, LockOwner::Flock(_)) {
             self.clear(request);
@@ -25,19 +17,16 @@ impl InodeLocks {
         }
     }
 
-    /// Cancel all requests of this owner for exactly this range.
     pub fn cancel(&mut self, claimant: Claimant, range: LockRange) {
         self.waiting.retain(|waiter| Claimant::of(waiter) != claimant || waiter.range != range);
     }
 
-    /// Whether this owner waits for exactly this range.
     pub fn waits(&self, claimant: Claimant, range: LockRange) -> bool {
         self.waiting.iter().any(|waiter| Claimant::of(waiter) == claimant && waiter.range == range)
     }
 
-    /// Grant all requests that are not blocked, in order. Every change of the locks must end with this call, so that
-    /// every remaining waiter is blocked (invariant L4 of [`InodeLocks`]). `next_token` is the lowest fencing token
-    /// that an exclusive grant may get.
+    /// Grant all requests that are not blocked, in order. Every change of the locks must end with this call (invariant
+    /// L4 of [`InodeLocks`]).
     pub fn grant_waiters(&mut self, next_token: u64) {
         let mut position = 0;
         while let Some(waiter) = self.waiting.get(position).copied() {
@@ -69,13 +58,11 @@ impl InodeLocks {
         }
     }
 
-    /// Whether the grant would turn an exclusive range of the owner into a shared one.
     fn would_downgrade(&self, request: &LockHolder) -> bool {
         let mut replaced = self.held.iter().filter(|held| is_replaced_by(held, request));
         request.mode == LockMode::Shared && replaced.any(|held| held.lock.mode == LockMode::Exclusive)
     }
 
-    /// Whether a held lock or an earlier waiter conflicts with the waiter at this position of the queue.
     pub(super) fn is_blocked(&self, position: usize, waiter: &LockHolder) -> bool {
         self.conflict(waiter).is_some() || self.waiting.iter().take(position).any(|earlier| conflicts(earlier, waiter))
     }
@@ -91,11 +78,10 @@ impl InodeLocks {
         own.flat_map(|(position, waiter)| self.blockers_at(position, waiter))
     }
 
-    /// The owners of conflicting locks and of conflicting earlier waiters, for a request at this position of the queue.
+    /// The owners that block a request at this position of the queue.
     ///
-    /// The list may be incomplete. It is for the detection of deadlocks, which also follows the blockers of each
-    /// blocker, and so finds the rest. For example, A holds a range, B and then C wait for it exclusively, and D
-    /// requests a part of it. The list for D has only C, from which the detection reaches B and A.
+    /// The list may be incomplete, because the detection of deadlocks also follows the blockers of each blocker, and so
+    /// finds the rest.
     fn blockers_at(&self, position: usize, request: &LockHolder) -> Vec<Claimant> {
         let mut found = Vec::new();
         let earlier_waiters = self.waiting.iter().take(position).rev();
