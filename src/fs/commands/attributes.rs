@@ -7,8 +7,7 @@ use keelfs_base::limits::FILE_BYTES_MAX;
 
 impl State {
     pub(super) fn set_attributes(&mut self, entry: &Entry, ino: Ino, changes: &AttributeChanges) -> Outcome {
-        // A refused command must change nothing. So all checks precede the truncation, which is the first change: the
-        // inode must exist, the times must be valid, and only a regular file can get a size.
+        // All checks precede the truncation, which is the first change.
         self.inode(ino)?;
         changes.check_times()?;
         if let Some(size) = changes.size {
@@ -20,7 +19,6 @@ impl State {
         if changes_anything {
             self.update_metadata(entry, ino, |inode| apply_changes(inode, entry, changes));
         }
-        // As on Linux, a change of the owner removes the file capabilities (capabilities(7)).
         if changes.sets_owner() {
             self.drop_capabilities(ino);
         }
@@ -28,8 +26,8 @@ impl State {
             self.apply_mode_to_acl(ino);
         }
 
-        // Record the event for `keelfs watch`. A truncation has recorded a `Write` event already, so the times that are
-        // set together with a size need no further event.
+        // A truncation has recorded a `Write` event already, so the times that are set with a size need no further
+        // event.
         let sets_times = changes.size.is_none() && (changes.atime.is_some() || changes.mtime.is_some());
         if sets_times || changes.mode.is_some() || changes.sets_owner() {
             self.record_event(EventKind::Attributes, ino);
@@ -39,8 +37,7 @@ impl State {
 }
 
 impl AttributeChanges {
-    /// Check that the times are valid, and that the size is not too large. A restore calls this before it creates an
-    /// inode, so that `set_attributes` cannot fail afterwards.
+    /// A restore calls this before it creates an inode, so that `set_attributes` cannot fail afterwards.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         self.check_times()?;
         self.size.map_or(Ok(()), check_size)
@@ -55,12 +52,10 @@ impl AttributeChanges {
     }
 }
 
-/// Fails if no file may be so large.
 fn check_size(size: u64) -> Result<(), Refusal> {
     if size <= FILE_BYTES_MAX { Ok(()) } else { Err(Refusal::FileTooLarge) }
 }
 
-/// Set the mode, the owner and the times of an inode, as far as `changes` has them.
 fn apply_changes(inode: &mut Inode, entry: &Entry, changes: &AttributeChanges) {
     // As on Linux, a change of the owner clears the setuid and setgid bits, even if root makes it. This comes first, so
     // that a mode in the same command can set the bits again.

@@ -21,8 +21,7 @@ use crate::{Expected, ExpiryChange, Ino, LogIndex, Name, Outcome, Refusal};
 /// As an expected version, this demands that the file does not exist.
 const NO_FILE: LogIndex = LogIndex(0);
 
-/// The arguments of [`Command::Put`](crate::Command::Put) without the content: which file gets the content, and under
-/// which condition.
+/// The arguments of [`Command::Put`](crate::Command::Put) without the content.
 #[derive(Clone, Copy)]
 pub(crate) struct PutTarget<'a> {
     pub parent: Ino,
@@ -34,8 +33,7 @@ pub(crate) struct PutTarget<'a> {
 }
 
 impl State {
-    /// Replace the content of the file `ino` by the body of the entry, if the file has the version `expected`. An
-    /// expected version of 0 is always refused, because the file exists.
+    /// An expected version of 0 is always refused, because the file exists.
     pub(crate) fn replace(
         &mut self,
         entry: &Entry,
@@ -50,8 +48,7 @@ impl State {
         self.attributes_reply(ino)
     }
 
-    /// As [`State::replace`], for a content that is too large for one entry. The client has uploaded the content before
-    /// as [pieces](super::transaction): files without a name that only its session holds.
+    /// As [`State::replace`], for a content that is too large for one entry.
     pub(super) fn replace_staged(
         &mut self,
         entry: &Entry,
@@ -71,7 +68,6 @@ impl State {
         self.attributes_reply(ino)
     }
 
-    /// Check that the file has the expected version, and that quotas allow a content of `length` bytes.
     fn check_replace(&self, ino: Ino, expected: LogIndex, length: u64) -> Result<(), Refusal> {
         let file = self.file(ino)?;
         // A file without a name is refused. Another writer that expected the same version may have renamed a new file
@@ -81,21 +77,19 @@ impl State {
         self.check_quotas_for_data(ino, length, file.allocated())
     }
 
-    /// Replace the content of the file at a name by the body of the entry. Creates the file if it does not exist and
-    /// the expected version allows that.
     pub(crate) fn put(&mut self, entry: &Entry, target: PutTarget, length: u32) -> Outcome {
         let ino = self.file_to_put(entry, target, length.into())?;
         self.replace_content(entry, ino, length);
         self.attributes_reply(ino)
     }
 
-    /// As [`State::put`], for a content of any size. The client has written the content to the file `source`, which has
-    /// the name `source_name` in the target's directory. This command removes that name.
+    /// As [`State::put`], with the content of the file `source`, which loses its name `source_name` in the target's
+    /// directory.
     pub(super) fn put_file(&mut self, entry: &Entry, target: PutTarget, source_name: &Name, source: Ino) -> Outcome {
         // A check may still fail after the first change, so the changes go to a clone.
         let mut after = self.clone();
         // The source is removed first, so that quotas count the content once. That may delete the source from `after`,
-        // so its inode and its extents are read from `self`, which is still unchanged.
+        // so it is read from `self`.
         after.unlink(entry, target.parent, source_name, Some(source))?;
         let source_inode = self.file(source)?;
         let ino = after.file_to_put(entry, target, source_inode.allocated())?;
@@ -111,8 +105,7 @@ impl State {
         self.attributes_reply(ino)
     }
 
-    /// Find or create the file for a put, and set its deadline. Checks the expected version, and that quotas allow a
-    /// content of `length` bytes. The caller then replaces the content.
+    /// Find or create the file for a put, with all checks, and set its deadline. The caller then replaces the content.
     pub(super) fn file_to_put(&mut self, entry: &Entry, target: PutTarget, length: u64) -> Result<Ino, Refusal> {
         let PutTarget { parent, name, expected, expiry, mode } = target;
         let directory = self.linked_directory(parent)?.clone();
@@ -126,7 +119,6 @@ impl State {
             return Err(Refusal::NoSuchName);
         }
         self.check_quotas_for_name(parent, Total::file(length))?;
-        // A put has no umask: the client sends the mode that it wants.
         let requested = RequestedMode { mode, umask: 0 };
         let ino = self.create(entry, parent, &directory, name, InodeKind::EMPTY_FILE, requested);
         self.set_first_deadline(entry, ino, expiry);
@@ -141,8 +133,7 @@ impl State {
 
         let was_temporary = file.expires_inside();
         self.change_deadline(entry, ino, target.expiry);
-        // A put must not make a file in a folder for temporary files permanent. So if `ExpiryChange::Clear` has just
-        // removed the file's deadline, the file gets the one that a new file there would get.
+        // A put must not make a temporary file permanent, even with `ExpiryChange::Clear`.
         if was_temporary {
             self.inherit_folder_deadline(entry, target.parent, ino);
         }
@@ -150,7 +141,6 @@ impl State {
     }
 }
 
-/// Check the expected version against a file that exists.
 fn check_version(inode: &Inode, expected: Expected) -> Result<(), Refusal> {
     match expected {
         Expected::Anything => Ok(()),

@@ -33,13 +33,11 @@ impl State {
         self.attributes_reply(ino)
     }
 
-    /// Put `length` bytes of the entry's body into a file at `offset`. The caller has checked the range.
+    /// The caller has checked the range.
     pub(super) fn put_data(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) {
         if length == 0 {
             return;
         }
-        // With write-behind, one entry carries several changes, which share its body. So the data need not begin at the
-        // start of the body.
         let extent = Extent { length, index: entry.index, offset: entry.body_offset };
         let end = extent.end(offset);
         self.update_content(entry, ino, |state, size| {
@@ -49,7 +47,6 @@ impl State {
         });
     }
 
-    /// As [`State::write`], but bytes beyond the end of the file are left out.
     pub(super) fn overwrite(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) -> Outcome {
         let bytes_to_end = self.file(ino)?.size().saturating_sub(offset);
         let written = length.min(u32::try_from(bytes_to_end).unwrap_or(u32::MAX));
@@ -61,8 +58,7 @@ impl State {
         self.write(entry, ino, end_of_file, length)
     }
 
-    /// Replace the whole content by the body of the entry. Write-behind queues no command that does this, so unlike in
-    /// [`State::put_data`], the data always begins at the start of the body.
+    /// Write-behind queues no command that does this, so the data always begins at the start of the body.
     pub(super) fn replace_content(&mut self, entry: &Entry, ino: Ino, length: u32) {
         self.update_content(entry, ino, |state, _| {
             state.punch_hole(ino, 0, u64::MAX);
@@ -73,29 +69,24 @@ impl State {
         });
     }
 
-    /// Change the size of a file. The times change in any case, as with `ftruncate(2)`; the version only if the size
-    /// changes.
+    /// The times change in any case, as with `ftruncate(2)`; the version only if the size changes.
     pub(crate) fn resize(&mut self, entry: &Entry, ino: Ino, size: u64) {
         let Some(before) = self.inodes.get(&ino).cloned() else { return };
         self.update_content(entry, ino, |state, _| {
             state.punch_hole(ino, size, u64::MAX);
             size
         });
-        // `update_content` has given the file a new version, and has put that version into the event for watchers. If
-        // the content is the same as before, both get the old version back.
         if before.size() == size {
             self.update_inode(ino, |inode| inode.version = before.version);
             self.update_recorded_versions();
         }
     }
 
-    /// Change the extents of a file by calling `change`, which gets the old size of the file and returns the new one.
-    /// Then do all that follows from a change of the content: update the size, the count of allocated bytes, the times
-    /// and the version; drop the file's privileges; and record an event for `keelfs watch`.
+    /// Call `change`, which changes the extents and maps the old size to the new one. Then do all that follows from a
+    /// change of the content.
     pub(super) fn update_content(&mut self, entry: &Entry, ino: Ino, change: impl FnOnce(&mut State, u64) -> u64) {
         let Some(old_size) = self.inodes.get(&ino).map(|inode| inode.size()) else { return };
-        // The state counts the bytes of all extents of the tree. `change` changes only this file, so the file's own
-        // count changes by as much as that of the tree.
+        // `change` changes only this file, so the file's count changes by as much as that of the tree.
         let tree_bytes_before = self.derived.allocated;
         let new_size = change(self, old_size);
         let tree_bytes_after = self.derived.allocated;
@@ -108,8 +99,7 @@ impl State {
             entry.mark_content(inode);
             drop_privileges(inode, entry);
         });
-        // Defragmentation replaces the extents of a file, and stores a *correction* that keeps their hash the same (see
-        // `rewrite.rs`). A file without extents needs none.
+        // A file without extents needs no correction of its fingerprint.
         if self.inodes.get(&ino).is_some_and(|inode| inode.allocated() == 0) {
             self.corrections.remove(&ino);
         }
@@ -117,8 +107,7 @@ impl State {
         self.record_event(EventKind::Write, ino);
     }
 
-    /// Drop the privileges of a file as a write does (setuid, setgid and file capabilities), but leave its content
-    /// alone. This is the whole effect of an `fallocate` that only reserves space, because keelfs reserves none.
+    /// This is the whole effect of an `fallocate` that only reserves space, because keelfs reserves none.
     pub(super) fn drop_privileges_as_by_write(&mut self, entry: &Entry, ino: Ino) {
         self.update_metadata(entry, ino, |inode| drop_privileges(inode, entry));
         self.drop_capabilities(ino);
@@ -141,7 +130,6 @@ impl State {
         self.extents_from(ino, 0)
     }
 
-    /// The extents that start at or after an offset, in order.
     fn extents_from(&self, ino: Ino, offset: u64) -> impl Iterator<Item = (u64, Extent)> + '_ {
         self.extents.range((ino, offset)..=(ino, u64::MAX)).map(|((_, start), extent)| (*start, *extent))
     }
@@ -165,7 +153,6 @@ impl State {
         if extent.end(*start) > offset { Some((*start, *extent)) } else { None }
     }
 
-    /// Turn `from..to` into a hole.
     pub(super) fn punch_hole(&mut self, ino: Ino, from: u64, to: u64) {
         let covered: Vec<_> = self.extents_within(ino, from, to).collect();
         for (start, extent) in covered {
@@ -189,12 +176,10 @@ impl State {
     }
 }
 
-/// The end of a range. Fails if that is beyond the largest file.
 pub(super) fn checked_end(offset: u64, length: u64) -> Result<u64, Refusal> {
     offset.checked_add(length).filter(|end| *end <= FILE_BYTES_MAX).ok_or(Refusal::FileTooLarge)
 }
 
-/// Clear the setuid and setgid bits after a write, unless root has written.
 fn drop_privileges(inode: &mut Inode, entry: &Entry) {
     if entry.credentials.uid != 0 {
         inode.drop_privileges(entry.credentials);

@@ -18,7 +18,6 @@ use crate::state::{Entry, State};
 use crate::{Ino, NANOS_PER_SECOND, Name, Refusal};
 
 impl Name {
-    /// How the name of a draft begins.
     pub const DRAFT: &str = ".keelfs-update-";
 
     pub fn is_draft(&self) -> bool {
@@ -27,34 +26,29 @@ impl Name {
 }
 
 impl State {
-    /// Whether `inode`, under the name `name`, is a draft: the name is reserved, and the inode has `replace-if`.
     pub(super) fn is_draft(&self, name: &Name, inode: &Inode) -> bool {
         self.rules().has_drafts() && inode.replace_if().is_some() && name.is_draft()
     }
 
-    /// Make a draft *ephemeral* when it is about to get its first name: until its rename, the draft is deleted if the
-    /// client's session ends. So a machine that fails leaves no draft behind. Does nothing for other inodes.
+    /// Make a draft ephemeral when it is about to get its first name, so that a failed client leaves no draft behind.
+    /// Does nothing for other inodes.
     pub(super) fn begin_draft(&mut self, entry: &Entry, ino: Ino, name: &Name) {
         if self.inodes.get(&ino).is_some_and(|inode| !inode.is_linked() && self.is_draft(name, inode)) {
             self.update_inode(ino, |inode| inode.rare.update(|rare| rare.ephemeral = Some(entry.session)));
         }
     }
 
-    /// Make the draft `ino` an ordinary file, just before its rename. `replaced` is the old file, if there is one.
-    /// Fails if the draft may lack attributes of the old file.
+    /// Make the draft an ordinary file, just before its rename. Fails if it may lack attributes of the file `replaced`.
     pub(super) fn end_draft(&mut self, ino: Ino, replaced: Option<Ino>) -> Result<(), Refusal> {
         if let Some(replaced) = replaced {
             let draft = self.inode(ino)?;
             let old = self.inode(replaced)?;
-            // Refuse the rename if the copied attributes may be outdated: another client may have changed the old file
-            // after step 2, as by a `chmod`, a link or a new expiry. The state does not know when step 2 took place,
-            // only that it followed the last write to the draft. So compare the log indexes of that write
-            // (`draft.version`) and of the old file's last change of any kind (`old.change`).
+            // Another client may have changed the old file after step 2, as by a `chmod`. The state knows only that
+            // step 2 followed the last write to the draft, so it compares with the index of that write.
             if old.change > draft.version {
                 return Err(Refusal::VersionMismatch { current: old.version });
             }
-            // Only root sees the extended attributes `trusted.*`, so another user cannot copy them. The draft then has
-            // fewer `xattr_bytes`, the total length of the extended attributes.
+            // Only root sees the extended attributes `trusted.*`, so another user cannot copy them.
             let lacks_xattrs = old.xattr_bytes > draft.xattr_bytes;
             // A user namespace shows one substitute for all ids that it does not map. So a client in such a namespace
             // may have copied the substitute instead of the true owner or group.
@@ -73,8 +67,6 @@ impl State {
     }
 }
 
-/// Whether the deadline of the draft precedes that of the old file by less than a second, and is of the same kind:
-/// either both deadlines come from a folder for temporary files, or neither does.
 fn has_rounded_deadline(draft: &Inode, old: &Inode) -> bool {
     let (Some(copied), Some(exact)) = (draft.deadline(), old.deadline()) else { return false };
     let lost_ns = exact.0.checked_sub(copied.0);

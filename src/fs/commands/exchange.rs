@@ -1,20 +1,13 @@
-//! Exchange of all entries of a directory with those of one of its subdirectories.
+//! Exchange of all entries and attributes of a directory with those of one of its subdirectories.
 //!
-//! A restore uploads a tree into a hidden subdirectory and then makes it visible in one step. A rename cannot do that:
-//! the root cannot be renamed, and a mount of a directory, or a program that works in it, would keep the old inode. So
-//! the inodes of the two directories stay where they are, and everything in them changes places.
-//!
-//! In this file, `outer` is the directory, `inner` is the subdirectory, and `name` is the name of `inner` in `outer`:
+//! A restore makes its hidden tree visible in this way. A rename cannot do that: the root cannot be renamed, and a
+//! mount of a directory, or a program that works in it, would keep the old inode. So the two directories stay where
+//! they are, and everything in them changes places:
 //!
 //! ```text
 //! before   outer: old1, old2, name → inner    inner: new1
 //! after    outer: new1, name → inner          inner: old1, old2
 //! ```
-//!
-//! The two directories also exchange their attributes, such as mode, owner and extended attributes.
-//!
-//! For quotas, the state keeps a *total* for each directory: the number of names and bytes below it, at any depth. An
-//! exchange changes only the total of `inner`, because everything stays below `outer`.
 //!
 //! Cost: one log entry moves every name in the two directories, so the number of names is limited. The trees below
 //! those names move along without any work.
@@ -30,7 +23,6 @@ use bytes::Bytes;
 use keelfs_base::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES};
 
 impl State {
-    /// Execute [`Command::ExchangeEntries`](crate::Command::ExchangeEntries).
     pub(super) fn exchange_entries(&mut self, entry: &Entry, outer: Ino, name: &Name, inner: Ino) -> Outcome {
         self.check_exchange(outer, name, inner, EXCHANGED_BYTES_MAX)?;
         self.check_exchanged_totals(outer, inner)?;
@@ -38,7 +30,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Make the exchange, after the caller has checked it.
+    /// The caller has made all checks.
     pub(super) fn swap_entries(&mut self, entry: &Entry, outer: Ino, name: &Name, inner: Ino) {
         let old_tree_total = self.total_beside(outer, inner);
         let was_folder = self.is_folder(outer);
@@ -59,17 +51,15 @@ impl State {
             state.add_name(entry, outer, name, inner);
         });
 
-        // The totals exist only while there are quotas. They were not updated above, and `inner` now has the old tree.
+        // Only the total of `inner` changes, because everything stays below `outer`.
         if let Some(totals) = &mut self.derived.totals {
             totals.set(inner, old_tree_total);
         }
-        // A *folder* is a directory for temporary files. These files expire, but lose their deadlines outside a folder.
-        // The attribute that makes a folder (`default-ttl`) was exchanged too, so `outer` may no longer be one. The old
-        // tree keeps its deadlines, because `inner` has become its folder.
+        // `default-ttl` was exchanged too, so `outer` may no longer be a folder for temporary files. The old tree keeps
+        // its deadlines, because `inner` has become its folder.
         if was_folder && !self.is_folder(outer) {
             self.end_folder_deadlines_below(entry, outer);
         }
-        // Watchers get no event for each name, but are told to read `outer` again.
         self.record_event(EventKind::Rescan, outer);
     }
 
@@ -78,16 +68,14 @@ impl State {
         self.derived.total(outer).minus(self.weight(inner))
     }
 
-    /// The inodes and names about which an exchange may outdate cached answers: both directories, and each name of
-    /// either directory in both of them.
     pub(crate) fn touched_by_exchange(&self, outer: Ino, inner: Ino) -> impl Iterator<Item = Object> + '_ {
         let entries = self.entries_of(outer).chain(self.entries_of(inner));
         let names = entries.flat_map(move |(name, _)| [Object::Name(outer, name.clone()), Object::Name(inner, name)]);
         [Object::Inode(outer), Object::Inode(inner)].into_iter().chain(names)
     }
 
-    /// Check that `inner` is the directory at `name` in `outer`. Also check that `inner` has no entry of that name,
-    /// which could not move to `outer`.
+    /// Check that `inner` is the directory at `name` in `outer`, and has no entry of that name, which could not move to
+    /// `outer`.
     pub(super) fn check_inner_directory(&self, outer: Ino, name: &Name, inner: Ino) -> Result<(), Refusal> {
         self.linked_directory(outer)?;
         self.lookup_expected(outer, name, Some(inner))?;
@@ -95,8 +83,7 @@ impl State {
         if self.dentry(inner, name).is_some() { Err(Refusal::NameTaken) } else { Ok(()) }
     }
 
-    /// Check everything but quotas. `bytes_max` limits the total size of the names in both directories, where each name
-    /// counts [`EXCHANGED_NAME_BYTES`] more than its length.
+    /// Check everything but quotas. `bytes_max` limits the total size of the names in both directories.
     pub(super) fn check_exchange(&self, outer: Ino, name: &Name, inner: Ino, bytes_max: usize) -> Result<(), Refusal> {
         self.check_inner_directory(outer, name, inner)?;
         let mut bytes_left = bytes_max;
@@ -107,12 +94,12 @@ impl State {
         Ok(())
     }
 
-    /// Check the quotas. Everything stays below `outer`, so only a quota of `inner` can be exceeded.
+    /// Only a quota of `inner` can be exceeded.
     fn check_exchanged_totals(&self, outer: Ino, inner: Ino) -> Result<(), Refusal> {
         let new_tree = self.derived.total(inner);
         let old_tree = self.total_beside(outer, inner);
-        // A `TotalChange` counts for its directory and for all directories above. The change of `inner` alone would
-        // thus count for `outer` too, whose total stays. The second change cancels the first from `outer` upwards.
+        // A `TotalChange` counts for all directories above too, so the second change cancels the first from `outer`
+        // upwards.
         self.check_quotas(&[
             TotalChange { directory: inner, added: old_tree, removed: new_tree },
             TotalChange { directory: outer, added: new_tree, removed: old_tree },
@@ -121,12 +108,11 @@ impl State {
 
     /// The entries of a directory, in the order of a listing.
     pub(crate) fn entries_of(&self, directory: Ino) -> impl Iterator<Item = (Name, Dentry)> + '_ {
-        // The index `cookies` has the names by directory and by position in the listing.
         let names = self.derived.cookies.range((directory, 0)..=(directory, u64::MAX)).map(|(_, name)| name.clone());
         names.filter_map(move |name| Some((name.clone(), self.dentry(directory, &name)?)))
     }
 
-    /// Remove all dentries of a directory. The caller updates the inode.
+    /// The caller updates the inode.
     fn take_entries(&mut self, directory: Ino) -> Vec<(Name, Dentry)> {
         let entries: Vec<_> = self.entries_of(directory).collect();
         for (name, _) in &entries {
@@ -135,7 +121,7 @@ impl State {
         entries
     }
 
-    /// Give each of the two inodes the extended attributes of the other. The caller updates the inodes.
+    /// The caller updates the inodes.
     pub(super) fn exchange_xattrs(&mut self, outer: Ino, inner: Ino) {
         let copy_of = |ino| -> Vec<(Bytes, Bytes)> {
             self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone())).collect()
@@ -148,8 +134,8 @@ impl State {
         self.xattrs.extend(from_inner.into_iter().map(|(name, value)| ((outer, name), value)));
     }
 
-    /// Exchange the attributes of the two inodes. That includes their counts of entries, extended attributes and links,
-    /// because the things that are counted change places too.
+    /// The counts of entries, extended attributes and links are exchanged too, because the counted things change
+    /// places.
     fn exchange_attributes(&mut self, entry: &Entry, outer: Ino, inner: Ino) {
         let Some(old_outer) = self.inodes.get(&outer).cloned() else { return };
         let Some(old_inner) = self.inodes.get(&inner).cloned() else { return };
@@ -158,9 +144,8 @@ impl State {
     }
 }
 
-/// The directory `own` with the attributes of `other`, marked as changed by `entry`. The directory keeps its birth time
-/// and its creator. It also keeps its deadline and whether it is ephemeral, both among the `rare` fields: `own` may
-/// be the root, which must never be removed.
+/// The directory `own` with the attributes of `other`. It keeps its deadline and whether it is ephemeral (`rare`),
+/// because `own` may be the root, which must never be removed.
 fn with_attributes_of(entry: &Entry, own: &Inode, other: &Inode) -> Inode {
     let mut inode = Inode {
         btime: own.btime,

@@ -27,33 +27,28 @@ use keelfs_base::limits::EPHEMERAL_NAMES_AT_ONCE_MAX;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 impl State {
-    /// Set or clear a deadline, for `user.keelfs.ttl` and `user.keelfs.expires`. Refused for an inode without a name:
-    /// the renewal of a file that has just expired must not succeed.
+    /// Refused for an inode without a name: the renewal of a file that has just expired must not succeed.
     pub(super) fn set_expiry(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) -> Outcome {
         self.linked_inode(ino)?;
         self.set_nameless_expiry(entry, ino, expiry)
     }
 
-    /// As [`State::set_expiry`], but the inode may be without a name, as a new file of `O_TMPFILE` is.
     pub(super) fn set_nameless_expiry(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) -> Outcome {
         self.inode(ino)?;
         if ino == Ino::ROOT {
             return Err(Refusal::NotPermitted);
         }
         self.change_deadline(entry, ino, expiry);
-        // Only update the ctime and the index of the inode's last change.
         self.update_metadata(entry, ino, |_| {});
         Ok(Reply::Done)
     }
 
-    /// Change the deadline. The caller updates the ctime and the index of the inode's last change.
+    /// The caller updates the ctime and the index of the inode's last change.
     pub(super) fn change_deadline(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) {
         let deadline = match expiry {
             ExpiryChange::Keep => return,
             ExpiryChange::After { ns } => ExpirySetting::Plain(entry.deadline_after(ns)),
             ExpiryChange::At { unix_seconds } => ExpirySetting::Plain(deadline_at(entry, unix_seconds)),
-            // A restore sets the saved deadline of a temporary file. That deadline holds only inside a folder for
-            // temporary files. So the inode gets the deadline only if all its names are below one and the same folder.
             ExpiryChange::InsideAt { unix_seconds } if self.is_in_one_folder(ino) => {
                 ExpirySetting::Inside(deadline_at(entry, unix_seconds))
             }
@@ -69,8 +64,8 @@ impl State {
         }
     }
 
-    /// Make an inode ephemeral, or permanent again, for `user.keelfs.ephemeral`. An inode without a name cannot become
-    /// ephemeral: the call must not succeed for a file that has just been removed.
+    /// An inode without a name cannot become ephemeral: the call must not succeed for a file that has just been
+    /// removed.
     pub(super) fn set_ephemeral(&mut self, entry: &Entry, ino: Ino, ephemeral: bool) -> Outcome {
         self.inode(ino)?;
         if ino == Ino::ROOT {
@@ -89,17 +84,13 @@ impl State {
     /// or has not passed, if the inode is a directory with entries, or if it waits for an unlock.
     pub(crate) fn expire(&mut self, entry: &Entry, ino: Ino, deadline: ClusterTime) -> Outcome {
         let Some(inode) = self.inodes.get(&ino) else { return Ok(Reply::Done) };
-        // There is no effective deadline while the inode has no name, or is a directory with entries.
         let is_due = inode.effective_deadline() == Some(deadline) && deadline <= entry.now;
         // A deliberate bug, which the simulation must find: a file expires although its deadline was renewed.
         let skips_check = bugs::is_enabled(Bug::ExpiryWithoutRecheck);
         if (is_due || skips_check) && !self.waits_for_unlock(ino) {
             let setting = inode.rare.get().deadline;
             self.remove_all_names(entry, ino);
-            // Put back the deadline from the folder, which `remove_all_names` has cleared. By that deadline,
-            // `check_lockable` recognizes an expired temporary file, and refuses to lock it. Otherwise a program that
-            // opened a lock file just before this expiry could lock the orphan, while another program locks a new file
-            // at the same name.
+            // `remove_all_names` has cleared the folder deadline, by which `check_lockable` recognizes an expired file.
             self.put_deadline(ino, setting);
         }
         Ok(Reply::Done)
@@ -108,10 +99,9 @@ impl State {
     /// Remove the ephemeral inodes of a session that has ended. Two kinds of inodes get a deadline that has passed
     /// instead, and are removed later, by one log entry each:
     ///
-    /// * A directory that still has entries. It expires once it is empty.
-    /// * All remaining inodes, once [`EPHEMERAL_NAMES_AT_ONCE_MAX`] names are exceeded. A removed inode becomes an
-    ///   orphan, which needs a record for every session of the cluster that may have it open. So removals can be slow,
-    ///   and no entry may block the replicas for long.
+    /// * A directory that still has entries.
+    /// * All remaining inodes, once [`EPHEMERAL_NAMES_AT_ONCE_MAX`] names are exceeded. Each new orphan needs a record
+    ///   for every keeper, and no entry may block the replicas for long.
     pub(super) fn end_ephemerals(&mut self, entry: &Entry, session: SessionId) {
         // A directory can be removed only after its entries. So files come first, and newer inodes before older ones,
         // because the entries of a directory are mostly newer than the directory.
@@ -137,18 +127,17 @@ impl State {
         self.inodes.get(&ino).is_some_and(|inode| inode.is_directory())
     }
 
-    /// The wall time of a deadline, in nanoseconds, by the clock of the leader that proposed the last entry.
+    /// The wall time of a deadline, in nanoseconds, by the wall clock of the leader that proposed the last entry.
     pub(crate) fn wall_time_of(&self, deadline: ClusterTime) -> i128 {
         let left = i128::from(deadline.0).saturating_sub(i128::from(self.cluster.0));
         nanos_of(self.clock).saturating_add(left)
     }
 }
 
-/// The cluster time of a date, by the leader's clock in this entry. A date in the past becomes the time of the entry.
+/// The cluster time of a date. A date in the past becomes the time of the entry.
 ///
-/// Decision: this uses `entry.clock`, the unadjusted clock, and not `entry.wall`, which files get as their mtime.
-/// `wall` is adjusted so that it rises, and so may stay ahead after a leader whose clock was ahead. With `wall`, a file
-/// could expire early.
+/// Decision: this uses `entry.clock`, and not the adjusted `entry.wall`, which may stay ahead after a leader whose wall
+/// clock was ahead. With `wall`, a file could expire early.
 fn deadline_at(entry: &Entry, unix_seconds: i64) -> ClusterTime {
     let at = i128::from(unix_seconds).saturating_mul(NANOS_PER_SECOND);
     let left = at.saturating_sub(nanos_of(entry.clock)).max(0);

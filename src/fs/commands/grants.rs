@@ -1,20 +1,13 @@
-//! Decides which inodes a mount may borrow, to change them without waiting for the cluster (*write-behind*).
+//! Decides which inodes a mount may borrow.
 //!
-//! The mount asks for inodes with a log entry, a *grant*, and the state lends those that it can. All inodes that a
-//! mount has borrowed are its *delegation*, and the mount is their *holder*. It changes them in its own copy, the
-//! *shadow*, and queues the changes for the cluster.
+//! The mount reports success to its programs before the cluster has their changes, so no queued change may fail. Three
+//! rules ensure that:
 //!
-//! The mount reports success to its programs before the cluster has their changes, so no queued change may fail. For
-//! example, a mount has borrowed a file and has queued a write. Nothing may then delete the file, or use up the quota
-//! above it. Three rules ensure that:
-//!
-//! * Only the holder changes a borrowed inode. Any other command first [recalls](super::recalls) the delegation: the
-//!   holder must send its queue, and return the inodes.
-//! * A delegation marks each borrowed inode (`Share::Held`), and each directory above one (`Share::Above`). By these
-//!   marks, its *shares*, a command that renames such a directory finds the delegation to recall.
+//! * Only the borrower changes a borrowed inode. Any other command first [recalls](super::recalls) the delegation.
+//! * A delegation has a share in each directory above its inodes, so the rename of such a directory recalls it too.
 //! * A delegation has a *reserve* in each quota above its inodes: space that other clients cannot use.
 //!
-//! Decision: the root is never granted. All paths lead through it, so a dead holder would stop every client.
+//! Decision: the root is never granted. All paths lead through it, so a dead borrower would stop every client.
 
 use crate::state::delegations::{Delegation, Queue, Share};
 use crate::state::inode::Inode;
@@ -31,27 +24,25 @@ use std::collections::BTreeSet;
 pub(crate) const NAMES_MAX: u32 = 16;
 /// A file with holes is granted only if it has fewer extents than this.
 const EXTENTS_MAX: usize = 4096;
-/// The response to a grant carries the extended attributes, extents and locks of the lent inodes. This is the most
-/// bytes that they may take.
+/// The most bytes of extended attributes, extents and locks in the response to a grant.
 const GRANT_BYTES_MAX: usize = 512 << 10;
 /// What one extent or lock counts towards [`GRANT_BYTES_MAX`].
 const ITEM_BYTES: usize = 64;
 /// The most quotas in which one delegation has a reserve.
 const QUOTAS_MAX: usize = 64;
-/// How many inode numbers a session gets at once, for the inodes that it creates in its shadow.
 const INODE_NUMBERS_AT_ONCE: u64 = 4096;
 /// What one delegation reserves in one quota.
 ///
 /// The delegation is recalled after the entry whose changes fill the quota up to the reserves. That entry may already
-/// use some of the reserve, and so may the changes that the holder has queued by the time it learns of the recall. Each
-/// of the two is at most a full queue.
+/// use some of the reserve, and so may the changes that the borrower has queued by the time it learns of the recall.
+/// Each of the two is at most a full queue.
 const RESERVE: Total = Total { files: 2 * QUEUE_CHANGES_MAX as u64, bytes: 2 * QUEUE_BYTES_MAX as u64 };
 
 /// What a delegation must get to borrow one more inode.
 struct Addition {
     /// The inode and the directories above it, as far as the delegation has no share in them yet.
     new_shares: Vec<Ino>,
-    /// Those of `new_shares` that have a quota, in which the delegation needs a reserve.
+    /// Those of `new_shares` that have a quota.
     new_quotas: Vec<Ino>,
 }
 
@@ -63,7 +54,6 @@ impl State {
         let mut bytes_left = GRANT_BYTES_MAX;
         let awaited = self.awaited_listings();
         for ino in grant.inodes.iter().take(GRANT_INODES_MAX) {
-            // An inode is not lent while another client may be waiting for a listing that needs the inode.
             let would_delay_listing = self.listings_with(*ino).any(|directory| awaited.contains(&directory));
             if would_delay_listing {
                 continue;
@@ -89,7 +79,7 @@ impl State {
     /// The directories that another client may be waiting to list.
     ///
     /// A listing must wait until neither the directory nor any of its entries is borrowed. If these inodes were lent
-    /// again while it waits for the last holder, busy holders could starve the listing.
+    /// again meanwhile, busy borrowers could starve the listing.
     fn awaited_listings(&self) -> BTreeSet<Ino> {
         let mut directories = BTreeSet::new();
         if !self.rules().has_courtesy() {
@@ -104,14 +94,12 @@ impl State {
         directories
     }
 
-    /// The directories whose listings need this inode: those in which it has a name, and the inode itself, in case it
-    /// is a directory. Only [`NAMES_MAX`] names are followed, because a file with more names is never lent.
+    /// The directories whose listings need this inode. A file with more than [`NAMES_MAX`] names is never lent.
     fn listings_with(&self, ino: Ino) -> impl Iterator<Item = Ino> {
         self.derived.parents(ino).take(NAMES_MAX as usize).chain([ino])
     }
 
-    /// The delegation that a grant adds to: the current one of the session, or a new one. `None` if the current
-    /// delegation is recalled, or if none may begin now.
+    /// The delegation that a grant adds to: the current one of the session, or a new one.
     fn delegation_for(&self, entry: &Entry, grant: &Grant) -> Option<Delegation> {
         match self.delegations.active.get(&entry.session) {
             Some(current) if current.recalled.is_some() => None,
@@ -123,25 +111,22 @@ impl State {
     fn may_begin_delegation(&self, session: SessionId, grant: &Grant) -> bool {
         // The shadow must apply the same rules as the cluster.
         let client_knows_format = grant.format >= self.format;
-        // A session with a lifetime of its own gets no delegation. Only `keelfs lock` chooses one, of up to an hour.
-        // That lifetime would override the delegation's, so other clients could wait that long for a silent holder.
+        // Only `keelfs lock` chooses a lifetime, of up to an hour. That lifetime would override the delegation's, so
+        // other clients could wait that long for a silent borrower.
         let is_lock_session = self.lifetimes.contains(&session);
         let has_valid_lifetime = !is_lock_session && DELEGATION_LIFETIMES_NS.contains(&grant.lifetime_ns);
         let has_room = self.delegations.active.len() < DELEGATIONS_MAX;
-        // A snapshot or a view of the tree waits until all delegations have ended, and a new one would delay it.
         client_knows_format && has_valid_lifetime && has_room && !self.delegations.is_view_waiting()
     }
 
-    /// About how many bytes the extents, locks and extended attributes of an inode take in the response. `None` if this
-    /// session cannot borrow the inode.
+    /// About how many bytes an inode takes in the response. `None` if this session cannot borrow the inode.
     fn bytes_to_lend(&self, session: SessionId, ino: Ino) -> Option<usize> {
         let inode = self.inodes.get(&ino)?;
         let has_holes = inode.allocated() != inode.size();
         let extents = if has_holes {
             self.extents_of(ino).take(EXTENTS_MAX).count()
         } else {
-            // A file without holes is sent as ranges of up to 4 GiB instead of its extents. Only a rough number of
-            // ranges is needed here: one for each 2 GiB.
+            // A file without holes is sent as ranges of up to 4 GiB. One range for each 2 GiB is a rough count of them.
             (inode.size() >> 31) as usize
         };
         if extents >= EXTENTS_MAX || !self.is_free_to_lend(session, ino, inode) {
@@ -169,22 +154,18 @@ impl State {
         !self.is_or_contains_ephemeral(ino, inode)
     }
 
-    /// Whether another session has a lock on the inode, anybody waits for one, or the inode is an orphan that only
-    /// other sessions may have open.
     fn is_used_by_others(&self, session: SessionId, ino: Ino, inode: &Inode) -> bool {
         let has_foreign_lock = self.locks.held(ino).any(|lock| lock.session != session);
         let has_waiters = self.locks.waiting(ino).next().is_some();
-        // `self.holds` is unrelated to delegations: it pairs each orphan with the sessions that may have it open.
         let is_foreign_orphan = !inode.is_linked() && !self.holds.contains(&(session, ino));
         has_foreign_lock || has_waiters || is_foreign_orphan
     }
 
-    /// Whether the inode or one of its entries is *ephemeral*: deleted when the session that owns it ends. Such an
-    /// inode is not lent, because the end of that session would change it, and cannot wait for the holder.
+    /// Such an inode is not lent, because the end of a session would change it, and cannot wait for the borrower.
     fn is_or_contains_ephemeral(&self, ino: Ino, inode: &Inode) -> bool {
         let ephemerals = &self.derived.ephemerals;
         let is_ephemeral = |file| self.inodes.get(&file).is_some_and(|found| found.ephemeral().is_some());
-        // Search the shorter list: the entries of the directory, or all ephemeral inodes.
+        // Search the shorter list.
         if inode.entries() < ephemerals.len() as u64 {
             is_ephemeral(ino) || self.entries_of(ino).any(|(_, dentry)| is_ephemeral(dentry.ino))
         } else {
@@ -192,8 +173,7 @@ impl State {
         }
     }
 
-    /// Add an inode to a delegation, with a share in each directory above the inode and a reserve in each quota there.
-    /// Does nothing if [`State::plan_addition`] finds that impossible.
+    /// Add an inode to a delegation, unless [`State::plan_addition`] finds that impossible.
     fn lend(&mut self, session: SessionId, delegation: &mut Delegation, ino: Ino) {
         let Some(Addition { new_shares, new_quotas }) = self.plan_addition(session, delegation, ino) else { return };
         delegation.shares = new_shares.len().saturating_add(delegation.shares as usize) as u32;
@@ -201,21 +181,18 @@ impl State {
         for at in new_shares {
             self.delegations.shares.insert((at, session), Share::Above);
         }
-        // The inode itself may have got `Above` just now, or earlier for a borrowed inode below it. `Held` replaces
-        // that.
+        // This replaces any `Above` that the inode itself has got.
         self.delegations.shares.insert((ino, session), Share::Held);
     }
 
-    /// `None` if the inode is outside the holder's scope, if no reserve can be made, or if the delegation would grow
+    /// `None` if the inode is outside the borrower's scope, if no reserve can be made, or if the delegation would grow
     /// too large.
     fn plan_addition(&self, session: SessionId, delegation: &Delegation, ino: Ino) -> Option<Addition> {
-        // Each directory above the inode, with the number of the inode's names that are below that directory.
         let above = self.derived.directories_above(ino);
         let names = self.derived.all_links(ino).count() as u64;
         let at_and_above = || above.keys().copied().chain([ino]);
 
-        // A *scoped* certificate restricts a client to one directory, `within`. All names of the inode must be below
-        // that directory.
+        // All names of the inode must be within the scope.
         let is_in_scope = delegation.within.is_none_or(|root| above.get(&root) == Some(&names));
         // Quotas count a write at each name of its file, so writes to a file with several names could exceed the
         // reserve.
@@ -243,9 +220,8 @@ impl State {
     }
 }
 
-/// A delegation without inodes, which begins with this entry.
 fn new_delegation(entry: &Entry, &Grant { lifetime_ns, within, .. }: &Grant) -> Delegation {
-    // Other clients may have to wait for a silent holder for its lifetime. So a client with a scoped certificate may
+    // Other clients may have to wait for a silent borrower for its lifetime. So a client with a scoped certificate may
     // not choose more than the default.
     let is_scoped = within.is_some();
     let lifetime_ns = if is_scoped { lifetime_ns.min(DELEGATION_LIFETIME_NS) } else { lifetime_ns };

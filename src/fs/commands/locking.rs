@@ -1,7 +1,5 @@
-//! The commands on file locks, as `fcntl(2)` and `flock(2)` set them. This file checks that the inode may be locked,
-//! and passes the command on to [`Locks`], which has the rules for conflicts and waiting.
-//!
-//! A lock belongs to an *owner* within a session: a process, or an open file description.
+//! The commands on file locks. This file checks that the inode may be locked, and [`Locks`] has the rules for conflicts
+//! and waiting.
 
 use crate::state::hash::hash_of;
 use crate::state::locks::Locks;
@@ -9,7 +7,7 @@ use crate::state::{Entry, State};
 use crate::{Command, LockHolder, LockMode, LockWait, Outcome, Refusal, Reply, SessionId};
 
 impl State {
-    /// The number of files with locks or waiting requests. A file counts once for each session that has some there.
+    /// See [`Locks::locked_files`].
     pub fn locked_files(&self) -> usize {
         self.locks.locked_files()
     }
@@ -29,7 +27,7 @@ impl State {
         (waits, hash)
     }
 
-    /// The number of owners that wait for a lock. An owner counts once for each file.
+    /// See [`Locks::waiters`].
     pub fn lock_waiters(&self) -> usize {
         self.locks.waiters()
     }
@@ -37,14 +35,10 @@ impl State {
     /// Apply `Lock`, `CancelLock` or `ReleaseOwner`. The latter two succeed if the inode no longer exists.
     pub(super) fn apply_lock_command(&mut self, entry: &Entry, command: &Command) -> Outcome {
         match command {
-            // An unlock only needs the inode to exist.
             Command::Lock { ino, mode: LockMode::Unlock, .. } => {
                 self.inode(*ino)?;
             }
-            // A new lock is also refused on a temporary file that has expired, but is still open. Other programs would
-            // create a new file at its name, and lock that one, so this lock would exclude none of them.
             Command::Lock { ino, .. } => self.check_lockable(*ino)?,
-            // `CancelLock` and `ReleaseOwner` need no inode.
             _ => {}
         }
         self.locks.apply(entry.session, command)

@@ -1,12 +1,8 @@
 //! The record of changes that mounts with write-behind may have lost.
 //!
-//! Such a mount *borrows* inodes, changes them in memory, and queues the changes. Its right to do so is a *delegation*.
-//! Normally the mount sends all its queued changes, and then returns the delegation. A delegation can also end in two
-//! other ways: the mount's session ends, as during a long partition, or the cluster refuses a queued change. The
-//! changes that are still queued are then lost.
-//!
-//! The cluster knows what the mount had borrowed, but not whether it had queued changes, so it records a possible
-//! [`Loss`] for operators. Later the mount reports the number of its lost changes, if necessary in a new session.
+//! If a borrower's session ends, or the cluster refuses a queued change, the changes that are still queued are lost.
+//! The cluster does not know whether there were any, so it records a possible [`Loss`]. Later the mount reports their
+//! number, if necessary in a new session.
 
 use crate::state::{Entry, State};
 use crate::{Ino, Loss, LossCause, Outcome, Refusal, Reply, SessionId};
@@ -14,18 +10,15 @@ use bytes::Bytes;
 use keelfs_base::limits::{LOSS_PATH_BYTES_MAX, LOSS_PATHS_MAX, LOSSES_MAX};
 
 impl State {
-    /// End the delegation of a session, if it has one, although the mount has not returned it. Record the possible
-    /// loss.
+    /// End a delegation that its borrower has not returned, and record the possible loss.
     pub(super) fn revoke_delegation(&mut self, session: SessionId, cause: LossCause) {
         let Some(loss) = self.loss_of(session, cause) else { return };
         self.end_delegation(session);
-        // The list of losses came with `COURTESY_FORMAT`. Older formats keep only the time of the latest loss.
         if !self.rules().has_courtesy() {
             self.delegations.abandoned = loss.time;
             return;
         }
 
-        // A full list forgets its oldest loss.
         let losses = &mut self.delegations.losses;
         let oldest = losses.iter().min_by_key(|(_, loss)| loss.time).map(|(session, _)| *session);
         if losses.len() >= LOSSES_MAX
@@ -41,8 +34,6 @@ impl State {
         if !self.delegations.active.contains(&session) {
             return None;
         }
-        // The loss lists the paths of the topmost borrowed inodes: those with a name in a directory that is not
-        // borrowed. Beyond a limit, these inodes are only counted.
         let is_borrowed = |directory| self.delegations.holds(session, directory);
         let is_top = |ino: &Ino| self.derived.parents(*ino).any(|parent| !is_borrowed(parent));
         let mut tops = self.delegations.held_by(session).filter(is_top);
@@ -53,7 +44,6 @@ impl State {
         Some(Loss { session, label, time: self.clock, cause, paths, more_paths, changes: None })
     }
 
-    /// The path of an inode. If the inode has no path, or a long one, its number is shown instead.
     fn short_path(&self, ino: Ino) -> Bytes {
         match self.path_to(ino) {
             Some(path) if path.len() <= LOSS_PATH_BYTES_MAX => path.into(),
@@ -61,13 +51,12 @@ impl State {
         }
     }
 
-    /// Record how many changes a client has lost with the delegation of `session`. That session may have ended, so the
-    /// report may arrive in another one, `entry.session`.
+    /// `session` may have ended, so the report may arrive in another one, `entry.session`.
     pub(super) fn report_loss(&mut self, entry: &Entry, session: SessionId, changes: u32) -> Outcome {
         let Some(loss) = self.delegations.losses.get(&session).cloned() else { return Ok(Reply::Done) };
-        // Only the client that had the delegation may report. It is recognized by its *label*, the description that it
-        // gives to all its sessions. A client chooses its label itself, but one with a scoped (restricted) certificate
-        // cannot pose as a client with another certificate: its node appends the certificate's id to the label.
+        // Only the borrower may report. It is recognized by the label that it gives to all its sessions. A client with
+        // a scoped certificate cannot pose as a client with another certificate, because its node appends the
+        // certificate's id to the label.
         let reporter = self.sessions.get(&entry.session).ok_or(Refusal::SessionEnded)?;
         if *reporter.label != loss.label {
             return Err(Refusal::NotPermitted);

@@ -48,7 +48,6 @@ pub enum RejectionReason {
 impl State {
     /// Apply an entry that changes the Raft membership. `members` are all members, learners included.
     pub fn set_members(&mut self, index: LogIndex, members: &[u64]) {
-        // The entry has no command, so this only advances the applied index.
         self.skip(index);
         self.update_witness_records(index, members);
 
@@ -70,8 +69,7 @@ impl State {
         }
     }
 
-    /// Check whether this start of a node may take part in the cluster, according to this state. The first start of a
-    /// node may take part, even if the state has not allocated its id yet.
+    /// The first start of a node may take part, even if the state has not allocated its id yet.
     pub fn check_start(&self, node: u64, start: &NodeStart) -> Result<(), RejectionReason> {
         let Some(record) = self.nodes.get(&node) else {
             return if node < self.next_node { Err(RejectionReason::Removed { node }) } else { Ok(()) };
@@ -84,21 +82,19 @@ impl State {
         if start.incarnation < known.incarnation || (start.incarnation == known.incarnation && is_other_run) {
             return Err(RejectionReason::OldStart { node, found: start.incarnation, known: known.incarnation });
         }
-        // A run is checked again whenever it connects to a peer, and always reports the `log_end` that it had when it
-        // started. For example, a run starts with `log_end` 100, and a leader later records that it `holds` 500. That
-        // is no sign of an old copy. Only a later run must start with at least 500 entries.
+        // A run is checked again whenever it connects to a peer, and always reports the `log_end` of its start. So only
+        // a later run must reach `holds`.
         if is_other_run && start.log_end < record.holds {
             return Err(RejectionReason::OldLog { node, found: start.log_end.0, known: record.holds.0 });
         }
         Ok(())
     }
 
-    /// The last recorded start of a node.
     pub fn node_start(&self, node: u64) -> Option<&NodeStart> {
         self.nodes.get(&node)?.start.as_ref()
     }
 
-    /// Up to which index the log of a node is recorded as durable. 0 if nothing is recorded.
+    /// 0 if nothing is recorded.
     pub fn node_holds(&self, node: u64) -> LogIndex {
         self.nodes.get(&node).map_or(LogIndex(0), |record| record.holds)
     }
@@ -123,12 +119,9 @@ impl State {
         }
     }
 
-    /// Raise the format of the state, even to one that this build does not support. In that case the node stops before
-    /// it applies another entry (see [`State::format`]).
+    /// The format may be one that this build does not support. The node then stops before it applies another entry.
     fn raise_format(&mut self, entry: &Entry, format: u32) -> Outcome {
-        // An incremental backup saves everything below a directory that is marked as moved since the previous backup.
-        // Formats before 5 set no such marks, so any directory may have been moved unnoticed. Marking the
-        // root makes the next incremental backup save the whole tree.
+        // Earlier formats record no moves, so the next incremental backup must save the whole tree.
         if !self.rules().records_moves() && Rules(format).records_moves() {
             self.update_inode(Ino::ROOT, |root| root.mark_moved(entry.index));
         }
@@ -144,7 +137,6 @@ impl State {
     }
 
     fn record_start(&mut self, node: u64, start: &NodeStart) -> Outcome {
-        // A node that has got its id, but is not a member yet, has a record too. Its start is refused.
         let record_of_member = self.nodes.get(&node).filter(|record| record.member);
         let known = record_of_member.cloned().ok_or(Refusal::NotPermitted)?;
         self.check_start(node, start).map_err(|_| Refusal::NotPermitted)?;
@@ -152,8 +144,6 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Record how far the log of a node is durable. A later start with a shorter log is rejected as an old copy.
-    ///
     /// A healthy log can become shorter too, when a new leader replaces entries that were not committed. So only a
     /// committed index may be recorded, and here only the entries before this one are known to be committed.
     fn record_durable_log(&mut self, entry: &Entry, report: &NodeHolds) {

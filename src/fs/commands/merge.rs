@@ -1,21 +1,10 @@
-//! A merge is the last step of a restore. It makes the restored tree visible, but keeps each live inode that equals its
-//! restored copy.
+//! A *merge* is the last step of a restore. It makes the restored tree visible, but keeps each live inode that equals
+//! its restored copy.
 //!
-//! The client has built the restored tree in a *hidden directory* inside the directory that it restores, the *top*.
+//! The client has built the restored tree in a hidden directory inside the directory that it restores, the *top*.
 //! Swapping the two trees as a whole would be simpler. But bind mounts, working directories, watches and open files
-//! refer to inodes, and would not notice a new inode at the same path. So only the entries that differ change places.
-//! For example, `/app` is restored, and only `/app/etc/config` differs. Then `/app/etc` stays, and only the two files
-//! named `config` are swapped.
-//!
-//! A [`MergePlan`] says what differs. It consists of [`Pair`]s: a `live` inode, and the `restored` one with the same
-//! path.
-//!
-//! * `top` is the pair of the top and the hidden directory.
-//! * `directories` has all pairs of directories, from the top down.
-//! * `changed` has the top, and the pairs of directories that differ in their attributes or entries.
-//! * `swaps` has the names whose entries change places.
-//! * `links` has the hard links that a restored file has, and that the equal live file lacks.
-//! * With `only_adds`, the merge only adds the entries that the live tree lacks.
+//! refer to inodes, and would not notice a new inode at the same path. So only the entries that differ change places,
+//! as a [`MergePlan`] says.
 //!
 //! Afterwards the hidden directory has what was replaced, beside the copies that were not needed, and the client
 //! deletes it. Watchers get renames into the hidden directory and out of it.
@@ -31,8 +20,7 @@ use crate::{EventKind, Ino, Location, Name, Outcome, Refusal, Reply};
 
 impl State {
     pub(super) fn merge(&mut self, entry: &Entry, plan: &MergePlan, top_quota: RestoredQuota) -> Outcome {
-        // Quotas may refuse the result, so all changes are made in a clone. A quota limits the *total* of a directory:
-        // the number of names and bytes below it, at any depth.
+        // Quotas may refuse the result, so all changes are made in a clone.
         let before = &*self;
         let mut merged = before.clone();
         merged.without_totals(|state| state.move_merged_names(entry, plan));
@@ -42,15 +30,12 @@ impl State {
         if !plan.only_adds {
             merged.restore_directory_attributes(entry, before, plan);
         }
-        // A *folder* is a directory for temporary files, which gives everything below it a deadline to expire. If the
-        // tree had no folder, no inode has such a deadline.
         if !before.derived.temporary_folders.is_empty() {
             merged.end_deadlines_outside_folders(entry, before, plan);
         }
         merged.restore_quota(plan.top.live, top_quota);
 
-        // If the events for watchers could not all be recorded, all watchers would have to rescan the whole tree. But
-        // only the top has changed, so one event for a rescan of the top replaces them.
+        // Only the top has changed, so watchers need not rescan the whole tree.
         if merged.events.is_incomplete {
             merged.events = Events::default();
             merged.record_event(EventKind::Rescan, plan.top.live);
@@ -68,8 +53,7 @@ impl State {
         }
     }
 
-    /// Give the live directories the attributes of the restored ones. This leaves out the top's expiry, which a
-    /// merge does not change, and the top's quota, which `merge` keeps or replaces afterwards, as `top_quota` says.
+    /// A merge does not change the top's expiry, and `merge` decides about the top's quota afterwards.
     fn restore_directory_attributes(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
         for pair in &plan.changed {
             self.swap_attributes(entry, before, *pair);
@@ -81,9 +65,8 @@ impl State {
 
     /// Let the name `at` in the restored tree refer to the live file, in place of its restored copy.
     ///
-    /// For example, the live file `a` equals its restored copy, and so stays. But the copy has a second name, `b`. If
-    /// `b` were swapped in as it is, `a` and `b` would be two files, and no longer hard links of one. So `b` is
-    /// redirected before the swaps. The two files are equal, so neither the directory nor any total changes.
+    /// The live file stays, so a further name of its copy would otherwise be swapped in as a separate file. The two
+    /// files are equal, so neither the directory nor any total changes.
     fn redirect_link_to_live_file(&mut self, entry: &Entry, file: Pair, at: &Location) {
         let Some(dentry) = self.dentry(at.parent, &at.name) else { return };
         self.put_dentry(at.parent, &at.name, Dentry { ino: file.live, ..dentry });
@@ -91,7 +74,7 @@ impl State {
         self.update_metadata(entry, file.restored, |inode| inode.nlink = inode.nlink.saturating_sub(1));
     }
 
-    /// Exchange the entries with this name between the two directories. One of the directories may lack the name.
+    /// One of the two directories may lack the name.
     fn swap_name(&mut self, entry: &Entry, Pair { live, restored }: Pair, name: &Name) {
         let old = self.dentry(live, name).map(|dentry| dentry.ino);
         let new = self.dentry(restored, name).map(|dentry| dentry.ino);
@@ -103,7 +86,6 @@ impl State {
             }
         }
 
-        // A `Close` event tells watchers that a regular file has its complete new content.
         if let Some(file) = new.filter(|ino| self.file(*ino).is_ok()) {
             self.record_event_at(EventKind::Close, live, name, file);
         }
@@ -115,8 +97,7 @@ impl State {
             Some(_) => self.replace_dentry(entry, to, name, ino),
             None => self.add_name(entry, to, name, ino),
         }
-        // As after a rename, the next incremental backup must save the inode. It finds the inode by the index of its
-        // last change, which is updated here, and saves everything below a directory that is marked as moved.
+        // As after a rename, the next incremental backup must save the inode, and everything below it.
         self.update_metadata(entry, ino, |inode| {
             if inode.is_directory() {
                 inode.mark_moved(entry.index);
@@ -127,18 +108,16 @@ impl State {
         }
     }
 
-    /// Update the totals after the swaps. The pairs are visited from the bottom up, so the totals of all subdirectories
-    /// are correct by the time a directory is counted.
+    /// Update the totals after the swaps, from the bottom up.
     ///
-    /// Entries have moved only between the two directories of a pair, so the sum of their two totals is the same as in
-    /// the state `before`. Only the restored directory is counted again, and the live one gets the rest of the sum. The
-    /// top is an exception: it contains the hidden directory, so no entry has left it, and its total stays.
+    /// Entries have moved only between the two directories of a pair, so the sum of their totals is as in the state
+    /// `before`. Only the restored directory is counted again. The top contains the hidden directory, so its total
+    /// stays.
     fn recount_merged(&mut self, before: &State, plan: &MergePlan) {
         if !self.has_quotas() {
             return;
         }
         for pair @ Pair { live, restored } in plan.directories.iter().rev().copied() {
-            // The weight of an entry is what it adds to a total: its name, its data, and everything below it.
             let weights = self.entries_of(restored).map(|(_, dentry)| self.weight(dentry.ino));
             let in_restored = weights.fold(Total::ZERO, Total::plus);
             let in_both = before.derived.total(live).plus(before.derived.total(restored));
@@ -165,8 +144,7 @@ impl State {
             return Err(Refusal::QuotaExceeded);
         }
 
-        // The directories below the top normally get the restored quotas, and need no check. If the merge only adds,
-        // they keep their own quotas. The first pair of the plan is the top, which is skipped.
+        // The directories below the top keep their own quotas only if the merge only adds. The first pair is the top.
         if plan.only_adds {
             let mut below = plan.directories.iter().skip(1).map(|pair| pair.live);
             let fits_below =
@@ -178,18 +156,15 @@ impl State {
         Ok(())
     }
 
-    /// Whether the quota of a directory allows that its total changes from `old` to `new`: either the total does not
-    /// grow, or it stays within the quota.
     fn quota_allows_total(&self, directory: Ino, old: Total, new: Total) -> bool {
-        // The change counts as removing the whole old total, and adding the whole new one.
         let used = old;
         let added = new;
         let removed = old;
         self.quota_allows_with_usage(directory, used, added, removed)
     }
 
-    /// Exchange the attributes of the two directories. The replaced entries are now in the restored directory, which
-    /// gets the old owner and mode, so they stay as protected as they were until they are deleted.
+    /// The restored directory gets the old owner and mode, so that the replaced entries stay protected until they are
+    /// deleted.
     fn swap_attributes(&mut self, entry: &Entry, before: &State, Pair { live, restored }: Pair) {
         self.exchange_xattrs(live, restored);
         for (ino, other_ino) in [(live, restored), (restored, live)] {
@@ -211,14 +186,13 @@ impl State {
         self.record_event(EventKind::Attributes, live);
     }
 
-    /// End the deadlines of all inodes that are no longer inside a folder. A merge takes an inode out of a folder in
-    /// two ways: a folder gets the attributes of an ordinary directory, or an entry is swapped out of a folder.
+    /// A merge takes an inode out of a folder for temporary files in two ways: the folder gets the attributes of an
+    /// ordinary directory, or an entry is swapped out of it.
     fn end_deadlines_outside_folders(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
         for directory in plan.changed.iter().flat_map(|pair| [pair.live, pair.restored]) {
             self.end_stale_deadlines(entry, before, directory);
         }
 
-        // A swapped entry may have arrived in a directory that belongs to no folder.
         for (pair, name) in &plan.swaps {
             for directory in [pair.live, pair.restored] {
                 if let Some(moved) = self.dentry(directory, name)
@@ -232,7 +206,6 @@ impl State {
 
     /// End the directory's own deadline if no folder is above it, and those below it if it is no longer a folder.
     fn end_stale_deadlines(&mut self, entry: &Entry, before: &State, directory: Ino) {
-        // `is_in_one_folder` examines all names of an inode, and a directory has only one.
         let has_folder_above = self.is_in_one_folder(directory);
         if !has_folder_above {
             self.end_folder_deadline(directory);
@@ -248,7 +221,6 @@ impl State {
         }
     }
 
-    /// Give the live directory the quota, the deadline and the ephemeral session of the restored one.
     fn adopt_quota_and_expiry(&mut self, Pair { live, restored }: Pair) {
         self.put_quota(live, self.quotas.get(&restored).copied());
         let Ok(new) = self.inode(restored).map(|inode| inode.rare.get()) else { return };

@@ -1,17 +1,12 @@
-//! Plans a [merge](super::merge), the last step of a restore.
+//! Plans a [merge](super::merge), and changes nothing.
 //!
-//! For example, a restore of `/app`, its *target*, builds the *restored* tree in a *hidden directory* inside `/app`.
-//! The merge then swaps entries between that tree and the *live* tree, which programs see at `/app`. It swaps only the
-//! entries that differ, so that programs can go on using the other inodes. This file finds these entries, and changes
-//! nothing.
-//!
-//! The plan walks both trees together. Directories with the same path form a pair, and both stay where they are. A live
-//! file stays if its restored copy has the same attributes and refers to the same data in the log. The data is the same
-//! if the copy was made from a snapshot, and the file has not changed since. All other entries change places. No
+//! The plan walks the live tree and the restored tree together. Directories with the same path form a pair, and both
+//! stay where they are. A live file stays if its restored copy has the same attributes and refers to the same data in
+//! the log, as a copy from a snapshot does if the file has not changed since. All other entries change places. No
 //! content is read.
 //!
-//! The restored tree may be a *partial* copy of a snapshot's directory, without the names that the live tree has
-//! unchanged. The plan then compares these live entries with the snapshot itself, and keeps them.
+//! The restored tree may be a partial copy of a snapshot's directory. The plan then compares the live entries that the
+//! copy lacks with the snapshot itself, and keeps them.
 //!
 //! One log entry executes the whole merge, so the plan counts its work, and fails if there is too much.
 
@@ -37,10 +32,8 @@ pub(super) struct Pair {
     pub restored: Ino,
 }
 
-/// A name in both directories of a pair.
 type PairedName = (Pair, Name);
 
-/// What a merge does with a live file and its restored copy.
 enum FilePlan {
     /// The live file stays, and takes over the names (with their directories) that only the copy has.
     Stay { extra_names: Vec<(Ino, Name)> },
@@ -48,11 +41,9 @@ enum FilePlan {
     Swap,
 }
 
-/// What a merge changes.
 pub(crate) struct MergePlan {
-    /// The tops of the two trees: `live` is the target, and `restored` is the hidden directory in the target.
+    /// `live` is the target, and `restored` is the hidden directory in the target.
     pub(super) top: Pair,
-    /// Whether the merge only adds the entries that the live tree lacks, and changes nothing that exists.
     pub(super) only_adds: bool,
     /// All pairs of directories, each after the one above it.
     pub(super) directories: Vec<Pair>,
@@ -60,8 +51,8 @@ pub(crate) struct MergePlan {
     pub(super) changed: BTreeSet<Pair>,
     /// The names whose entries change places. One of the two directories may lack the name.
     pub(super) swaps: Vec<PairedName>,
-    /// If a live file stays, its restored copy may have hard links that the live file lacks. These are the names of
-    /// such links in the restored tree, each with the two files. The merge lets them refer to the live file.
+    /// The hard links that a restored copy has, and that the equal live file lacks. The merge lets them refer to the
+    /// live file.
     pub(super) links: Vec<(Pair, Location)>,
     /// The live inodes that stay although a partial copy lacks them. Each has one name, in a directory of a pair.
     kept: BTreeSet<Ino>,
@@ -89,7 +80,6 @@ impl MergePlan {
         }
     }
 
-    /// The inodes and names that the merge changes. Cached answers that depend on them become outdated.
     pub(crate) fn touched(&self) -> impl Iterator<Item = Object> + '_ {
         let directories = self.changed.iter().flat_map(|pair| [pair.live, pair.restored].map(Object::Inode));
         let swaps = self
@@ -103,19 +93,16 @@ impl MergePlan {
         directories.chain(swaps).chain(links)
     }
 
-    /// Count this much work. Fails if the merge then exceeds [`WORK_MAX`].
     fn spend(&mut self, work: usize) -> Result<(), Refusal> {
         self.work_left = self.work_left.checked_sub(work).ok_or(Refusal::TOO_MUCH_WORK)?;
         Ok(())
     }
 
-    /// Plan that the directories of this pair change.
     fn add_changed(&mut self, directory: Pair) -> Result<(), Refusal> {
         let is_new = self.changed.insert(directory);
         if is_new { self.spend(CHANGE_WORK) } else { Ok(()) }
     }
 
-    /// Plan that the entries with this name change places between the two directories.
     fn add_swap(&mut self, directory: Pair, name: Name) -> Result<(), Refusal> {
         self.swaps.push((directory, name));
         self.add_changed(directory)?;
@@ -124,8 +111,7 @@ impl MergePlan {
 }
 
 impl State {
-    /// Plan the merge of the directory `hidden` into `target`, in which `hidden` has the name `name`. Refused with
-    /// `TOO_MUCH_WORK` if the merge does not fit into one entry.
+    /// `hidden` has the name `name` in `target`. Refused with `TOO_MUCH_WORK` if the merge does not fit into one entry.
     pub(crate) fn plan_merge(
         &self,
         target: Ino,
@@ -223,10 +209,8 @@ impl State {
         if is_equal_copy { Ok(()) } else { Err(Refusal::Raced) }
     }
 
-    /// Walk both trees, and plan everything that concerns directories, or names in only one tree.
-    ///
-    /// Returns the pairs that remain to be decided, in which at least one inode is no directory. With hard links, the
-    /// same two inodes may have several paths in common, so each pair comes with a list of its names.
+    /// Plan everything that concerns directories, or names in only one tree. Returns the remaining pairs, each with the
+    /// names that its two inodes have in common.
     fn plan_directories(&self, plan: &mut MergePlan) -> Result<BTreeMap<Pair, Vec<PairedName>>, Refusal> {
         let mut files = BTreeMap::<Pair, Vec<PairedName>>::new();
         let mut unvisited = vec![plan.top];
@@ -257,13 +241,11 @@ impl State {
         Ok(files)
     }
 
-    /// Decide for each pair of files whether the live file stays, or the two change places at all their common names.
     fn plan_files(&self, plan: &mut MergePlan, files: BTreeMap<Pair, Vec<PairedName>>) -> Result<(), Refusal> {
         let restored_tree = Branch::new(&self.derived, plan.top.restored);
-        // The result must have exactly the hard links of the restored tree. Suppose that `a` and `b` are names of one
-        // live file, but are two restored files. The live file is then in two pairs, and if it stayed in both, `a` and
-        // `b` would remain linked. The reverse case would leave two files where there must be one. So each file may be
-        // in only one pair whose live file stays.
+        // The result must have exactly the hard links of the restored tree. If `a` and `b` are one live file but two
+        // restored files, and the live file stayed in both pairs, they would remain linked. The reverse case would
+        // leave two files where there must be one. So each file may be in only one pair whose live file stays.
         let mut in_staying_pair = BTreeSet::new();
         for (pair, names) in files {
             let is_taken = in_staying_pair.contains(&pair.live) || in_staying_pair.contains(&pair.restored);
@@ -283,7 +265,7 @@ impl State {
         Ok(())
     }
 
-    /// Decide about one pair of files, and count the work in `plan`. `common` are the names that both files have.
+    /// `common` are the names that both files have.
     fn plan_file(
         &self,
         plan: &mut MergePlan,
@@ -311,7 +293,7 @@ impl State {
         Ok(if can_take_over { FilePlan::Stay { extra_names } } else { FilePlan::Swap })
     }
 
-    /// Plan to move away the entries that only the live directory has, except the kept ones and the hidden directory.
+    /// Plan to move away the entries that only the live directory has.
     fn plan_removals(&self, plan: &mut MergePlan, directory: Pair) -> Result<(), Refusal> {
         for (name, live) in self.entries_of(directory.live) {
             plan.spend(NAME_WORK)?;
@@ -327,12 +309,10 @@ impl State {
     /// the files beside it, which the restore may change, and `keelfs lock` ends the command when its path no longer
     /// leads to the locked file.
     fn guards_a_command(&self, file: Ino) -> bool {
-        // Such a lock is recognized by its session, which has chosen its own lifetime. Only the locks of the client
-        // library, which `keelfs lock` uses, have such a session.
+        // Only the locks of the client library, which `keelfs lock` uses, have a session with a chosen lifetime.
         self.locks.held(file).any(|lock| self.lifetimes.contains(&lock.session))
     }
 
-    /// Whether the live file has the attributes and the data of its restored copy.
     fn are_equal_files(&self, plan: &mut MergePlan, file: Pair) -> Result<bool, Refusal> {
         let has_same_attributes = self.have_same_attributes(plan, file)?;
         if !has_same_attributes {
@@ -340,8 +320,7 @@ impl State {
         }
 
         if self.rules().compares_fingerprints() {
-            // Computing a fingerprint visits each extent. That work is counted first, so that too large a merge fails
-            // before the work is done.
+            // The work is counted first, so that too large a merge fails before the work is done.
             for _ in self.extents_of(file.live).chain(self.extents_of(file.restored)) {
                 plan.spend(1)?;
             }
@@ -353,22 +332,18 @@ impl State {
 
     /// The comparison of the data before format 13.
     ///
-    /// The copy has the extents of the snapshot from which it was made. If the live file was defragmented since, it has
-    /// other extents for the same data. So the copy is compared with the live file as it was before that, if some
-    /// snapshot still has the file in that form.
-    ///
-    /// This can fail for a defragmented live file that is itself the copy of an earlier restore. The file is then
-    /// replaced, although its data is the same.
+    /// If the live file was rewritten since the snapshot of the copy, it has other extents for the same data. So the
+    /// copy is compared with the live file as it was before, if some snapshot still has that form. This can fail for a
+    /// rewritten file that is itself the copy of an earlier restore, which is then replaced.
     fn have_same_extents(&self, plan: &mut MergePlan, file: Pair) -> Result<bool, Refusal> {
         // The trees in which the live file has its current content: the live tree, and then snapshots, newest first.
         let version = |tree: &State| tree.inodes.get(&file.live).map(|inode| inode.version);
         let mut trees_with_content = self.trees().take_while(|tree| version(tree) == version(self));
 
-        // A file's *correction* is a number that changes at each defragmentation, and that a copy takes over. So the
-        // correction of the copy identifies the tree with the extents that were copied.
+        // A correction changes at each rewrite, and a copy takes it over. So it identifies the tree whose extents were
+        // copied.
         let correction = self.corrections.get(&file.restored);
         let source = trees_with_content.find(|tree| tree.corrections.get(&file.live) == correction);
-        // If no tree has the file in that form, the copy is compared with the live file as it is now.
         are_equal(plan, source.unwrap_or(self).extents_of(file.live), self.extents_of(file.restored))
     }
 
@@ -381,7 +356,6 @@ impl State {
     }
 }
 
-/// Compare two lists, and count each comparison of items as work of the plan.
 fn are_equal<T: PartialEq>(
     plan: &mut MergePlan,
     mut one: impl Iterator<Item = T>,

@@ -1,16 +1,11 @@
-//! How commands change the state.
-//!
-//! [`apply`] executes each request once, and calls the file for its command. For example, `Unlink` goes to [`names`],
-//! which removes the dentry. If that was the last name, [`orphans`] decides when the inode is deleted. Each file adds
-//! methods to `State`.
+//! How commands change the state. [`apply`] executes each request once, and calls the file for its command.
 //!
 //! Every command follows two rules:
 //!
 //! * It checks everything before its first change, or works on a clone of the state. So a refused command leaves the
 //!   tree unchanged.
-//! * Its result never changes within one *format*, the version of the state that rises after all nodes are upgraded.
-//!   Nodes that run different releases apply the same log, and their states must stay equal. A new rule therefore
-//!   applies only from a new format on, as in `if self.rules().has_drafts()`.
+//! * Its result never changes within one format, because nodes of different releases apply the same log. A new rule
+//!   therefore applies only from a new format on, as in `if self.rules().has_drafts()`.
 
 pub mod acl;
 pub mod apply;

@@ -27,7 +27,6 @@ pub(super) struct Arrival {
 }
 
 impl State {
-    /// Check that a file may get a further name in `parent`.
     pub(super) fn check_further_name(&self, ino: Ino, parent: Ino) -> Result<(), Refusal> {
         let inode = self.inode(ino)?;
         if !self.rules().checks_new_names() || !inode.is_linked() || self.has_name_in(ino, parent) {
@@ -38,8 +37,7 @@ impl State {
         if enters_folder || inode.has_own_expiry() { Err(Refusal::MUST_COPY) } else { Ok(()) }
     }
 
-    /// Check that a rename may give an inode its new name. Returns whether the inode must then get the deadline of a
-    /// folder, by [`State::inherit_folder_deadline`].
+    /// Returns whether the inode must then get the deadline of a folder.
     pub(super) fn check_arrival(&self, arrival: Arrival) -> Result<bool, Refusal> {
         if !self.rules().checks_new_names() {
             return Ok(false);
@@ -60,8 +58,7 @@ impl State {
         Ok(enters_folder && displaced.is_none_or(|old| old.deadline().is_some()))
     }
 
-    /// Whether a folder above the directories of this command could make the command fail. A shadow lacks those
-    /// folders, and so cannot predict the result.
+    /// A shadow lacks the folders above its directories, and so cannot predict the result of such a command.
     pub(crate) fn may_be_refused_by_folder(&self, command: &Command) -> bool {
         match command {
             Command::Link { ino, parent, .. } | Command::LinkNameless { ino, parent, .. } => {
@@ -83,7 +80,6 @@ impl State {
     }
 
     pub(super) fn has_name_in(&self, ino: Ino, directory: Ino) -> bool {
-        // `links_from` lists the names by the number of their directory, beginning at the given number.
         self.derived.links_from(ino, directory).next().is_some_and(|(parent, _)| parent == directory)
     }
 }

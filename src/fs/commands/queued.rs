@@ -1,20 +1,12 @@
-//! Applies the changes that a client with write-behind has already made in its own memory.
+//! Applies the changes that a borrower has already made in its shadow.
 //!
-//! Such a client first borrows the inodes that it wants to change. They are its *delegation*, and the client is their
-//! *holder*. It executes each change on its own copy of these inodes, the *shadow*, and the program's call returns at
-//! once.
-//!
-//! The client later sends its work as a *queue* of log entries. An entry borrows inodes (`Grant`), carries changes
-//! (`Changes`), or ends the delegation (`Return`).
-//!
-//! The client numbers the entries of its queue; these numbers are not log indexes. It sends several entries at once,
-//! and repeats them after a failure. For example, the state expects number 8. A repeated number 7 is confirmed without
-//! an effect, number 8 is executed, and a number 9 that has overtaken number 8 is refused. So the state always has a
-//! prefix of the client's changes.
+//! The borrower sends its work as a *queue* of numbered log entries. It sends several entries at once, and repeats them
+//! after a failure. For example, the state expects number 8. A repeated number 7 is confirmed without an effect, number
+//! 8 is executed, and a number 9 that has overtaken number 8 is refused. So the state always has a prefix of the
+//! client's changes.
 //!
 //! Each change has succeeded in the shadow, so a change that fails here is a [`Defect`] of the client. The queue is
-//! then *broken*: the delegation ends, and the session can queue nothing more. The [record of the loss](super::losses)
-//! keeps the reason.
+//! then *broken*: the delegation ends, and the session can queue nothing more.
 
 use super::grants::NAMES_MAX;
 use crate::interface::description::Operand;
@@ -34,16 +26,14 @@ use std::cmp::Ordering;
 /// newer attributes by their ctime, so each change must raise the ctimes of its inodes.
 #[derive(Clone, Copy)]
 enum TimeRule {
-    /// Before `CORRECTED_CLOCK_FORMAT`: the time must be after those ctimes. It must not be after `latest`, which
-    /// keeps it near the leader's clock (`State::latest_wall_time`).
+    /// Before `CORRECTED_CLOCK_FORMAT`: the time must be after those ctimes, and not after `latest`.
     Ordered { latest: Timestamp },
-    /// Since that format, a clock that is set back does not make a change fail. If the time is before a ctime, that
-    /// ctime rises by a nanosecond instead ([`Entry::next_ctime`]).
+    /// Since that format, a clock that is set back does not make a change fail (see [`Entry::next_ctime`]).
     Unordered,
 }
 
 impl TimeRule {
-    /// Whether a change at `time` may use an inode with this ctime. An equal time would not raise the ctime.
+    /// An equal time would not raise the ctime.
     fn allows_with_ctime(self, time: Timestamp, ctime: Timestamp) -> bool {
         match self {
             TimeRule::Ordered { .. } => time > ctime,
@@ -61,7 +51,7 @@ impl TimeRule {
 }
 
 impl Queue {
-    /// After a failed change, or if the numbers of entries have run out, the queue expects no next entry.
+    /// After a failed change, or if the numbers of entries have run out.
     fn is_broken(&self) -> bool {
         self.next.is_none()
     }
@@ -70,8 +60,7 @@ impl Queue {
         self.next = None;
     }
 
-    /// If the change creates an inode, use up the next inode number that is reserved for the client. Fails unless that
-    /// is the number which the client has given the inode (`made`).
+    /// An inode that the change creates must have the next reserved number.
     fn consume_inode_number(&mut self, change: &Change) -> Result<(), Defect> {
         let expected = if change.command.creates() { Some(self.numbers.next().ok_or(Defect::Number)?) } else { None };
         if change.made == expected.map(Ino) { Ok(()) } else { Err(Defect::Number) }
@@ -79,7 +68,6 @@ impl Queue {
 }
 
 impl State {
-    /// Execute an entry of a queue if its number is the next one.
     pub(super) fn apply_queued(&mut self, entry: &Entry, Queued { number, step }: &Queued) -> Outcome {
         // The first entry of a session may have any number. It is a grant, which the client sends alone, so no later
         // entry can have overtaken it.
@@ -87,15 +75,13 @@ impl State {
         let mut queue = self.delegations.queues.get(&entry.session).cloned().unwrap_or(new_queue);
         let expected = queue.next.ok_or(Refusal::BROKEN_QUEUE)?;
         match number.cmp(&expected) {
-            // The entry is a repetition.
             Ordering::Less => return Ok(Reply::Done),
-            // The entry has overtaken an earlier one. The client will send it again.
+            // The client will send the entry again.
             Ordering::Greater => return Err(Refusal::Raced),
             Ordering::Equal => {}
         }
 
         queue.next = number.checked_add(1);
-        // The leader's clock at the queue's latest entry. In older formats it does not follow a clock that is set back.
         queue.clock = if self.rules().follows_corrected_clock() { entry.clock } else { queue.clock.max(entry.clock) };
         match step {
             QueuedStep::Grant(grant) => self.grant(entry, grant, &mut queue),
@@ -112,17 +98,15 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Execute the changes of one entry. If a change fails, the queue is broken, and the delegation ends.
     fn apply_changes(&mut self, entry: &Entry, changes: &[Change], queue: &mut Queue) {
-        // Take the delegations out of the state while the changes run. Each delegation reserves space for its queued
-        // changes, and the checks of quotas count reserved space as used. They would otherwise deny these changes the
-        // very space that was reserved for them.
+        // The checks of quotas count reserves as used. Without the delegations in the state, they cannot deny these
+        // changes the space that was reserved for them.
         let active = std::mem::take(&mut self.delegations.active);
         let shares_before = self.delegations.shares.len();
         let executed = self.execute_changes(*entry, changes, queue);
         self.delegations.active = active;
 
-        // `execute_changes` has added each new inode to `shares`, the map of the inodes that delegations involve.
+        // `execute_changes` has added a share for each new inode.
         let new_inodes = self.delegations.shares.len().saturating_sub(shares_before);
         self.update_delegation(entry.session, new_inodes);
         if let Err(defect) = executed {
@@ -139,8 +123,7 @@ impl State {
         let latest = self.latest_wall_time(queue);
         let time_rule =
             if !self.rules().follows_corrected_clock() { TimeRule::Ordered { latest } } else { TimeRule::Unordered };
-        // A changed file gets the index of this entry as its version, and no two files may have the same version. So
-        // all changes of the entry may give a new version to only one file, which is remembered here.
+        // The entry may give a new version to only one file.
         let mut versioned_file = None;
 
         for change in changes {
@@ -157,25 +140,20 @@ impl State {
             let as_queued = Entry { credentials: *credentials, wall: *time, made: *made, ..entry };
             self.execute(&as_queued, command).map_err(Defect::Failed)?;
 
-            // A new inode belongs to the delegation.
             if let Some(ino) = made {
                 self.delegations.shares.insert((*ino, entry.session), Share::Held);
             }
-            // `TimeRule::Unordered` accepts a time after `latest`. The changed inodes get that time, but the state's
-            // wall time must not follow it.
+            // `TimeRule::Unordered` accepts a time after `latest`, but the state's wall time must not follow it.
             if *time <= latest {
                 self.wall = self.wall.max(*time);
             }
-            // The body of the entry has the data of all changes, one after the other.
             entry.body_offset = entry.body_offset.saturating_add(command.body_length() as u32);
         }
         Ok(())
     }
 
-    /// How far queued changes may advance the state's *wall time*, from which files get their mtimes and ctimes.
-    ///
-    /// The wall time advances to the time of each queued change, so that later changes of other clients get later
-    /// times. But a client whose clock is far ahead must not take the wall time with it.
+    /// The state's wall time advances to the time of each queued change, so that later changes of other clients get
+    /// later times. This is the limit, because a client whose clock is far ahead must not take the wall time with it.
     fn latest_wall_time(&self, queue: &Queue) -> Timestamp {
         let near_leader_clock = queue.clock.after(CLOCK_AHEAD_NS_MAX);
         // The wall time may be beyond `near_leader_clock` already. The limit must still leave room for a full queue, in
@@ -184,8 +162,6 @@ impl State {
         near_leader_clock.max(after_full_queue)
     }
 
-    /// Check that a change may be queued, that it uses only inodes that its session has borrowed, and that its time is
-    /// acceptable.
     fn check_change(&self, session: SessionId, change: &Change, time_rule: TimeRule) -> Result<(), Defect> {
         if !self.may_be_queued(&change.command) {
             return Err(Defect::Command);
@@ -205,11 +181,8 @@ impl State {
         Ok(())
     }
 
-    /// Update a delegation after its queued changes, and count the inodes that they have created.
-    ///
-    /// The changes may have filled the quota of a directory. Holders do not check quotas, but rely on the space that
-    /// their delegations have reserved. Further queued changes would use that space up, and then fail. So this function
-    /// *recalls* the delegations below such a directory: it asks their holders to return them.
+    /// Update a delegation after its queued changes. If they have filled a quota, recall the delegations below it:
+    /// borrowers do not check quotas, so further changes would use up the reserves, and then fail.
     fn update_delegation(&mut self, session: SessionId, new_inodes: usize) {
         let Some(mut delegation) = self.delegations.active.get(&session).cloned() else { return };
         let fits_another_file = |directory: Ino| self.quota_allows(directory, Total::file(1), Total::ZERO);
@@ -228,8 +201,7 @@ impl State {
         command.describe().operands.into_iter().flat_map(|operand| self.inodes_of(operand)).collect()
     }
 
-    /// The inodes that an operand of a command stands for in this state. A name stands for its directory and for the
-    /// inode at the name. `WithDirectories` stands for an inode and for the directories in which it has names.
+    /// The inodes that an operand stands for in this state.
     pub(super) fn inodes_of(&self, operand: Operand) -> impl Iterator<Item = Ino> + use<'_> {
         let (ino, name) = match operand {
             Operand::Name(parent, name) | Operand::CheckedName(parent, name) => (parent, Some(name)),
@@ -253,27 +225,21 @@ impl State {
     pub(crate) fn may_be_queued(&self, command: &Command) -> bool {
         let Some(queueing) = command.queueing() else { return false };
         match queueing.exception {
-            // A rename must not move a directory: the shadow lacks the directories above, so it could not refuse a
-            // cycle.
             Some(Exception::Directory(at)) => {
                 self.dentry(at.parent, &at.name).is_none_or(|moved| self.directory(moved.ino).is_err())
             }
-            // A link must not give a file more names than a borrowed file may have.
             Some(Exception::ManyNames(ino)) => self.inodes.get(&ino).is_none_or(|inode| inode.nlink < NAMES_MAX),
-            // A client with a scoped certificate should not queue the creation of a file without a name, because its
-            // node would not let it read that file later. The state need not check this rule: a client that breaks it
-            // harms only itself.
+            // A client that breaks the rule for scoped certificates harms only itself, so the state need not check it.
             Some(Exception::ScopedCertificate) | None => true,
         }
     }
 
-    /// The file that may get a new version from a queued command. `made` is the inode that the command creates.
+    /// `made` is the inode that the command creates.
     pub(crate) fn file_with_new_version(&self, command: &Command, made: Option<Ino>) -> Option<Ino> {
         match command.queueing()?.versions {
             Versions::Nothing => None,
             Versions::NewFile => made,
             Versions::Content(ino) => Some(ino),
-            // A renamed file gets a new version only if it replaces another one.
             Versions::Replacement { from, to } => {
                 let replaces = self.dentry(to.parent, &to.name).is_some();
                 let moved = self.dentry(from.parent, &from.name)?;
@@ -282,13 +248,12 @@ impl State {
         }
     }
 
-    /// Whether a request extends the life of its session. Normally every request does. But while other clients wait for
-    /// the session's delegation, the holder must be sending its queue. Otherwise it could keep them waiting forever.
+    /// Whether a request extends the life of its session. While other clients wait for its delegation, the borrower
+    /// must be sending its queue. Otherwise it could keep them waiting forever.
     pub(crate) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
         let awaited = self.delegations.active.get(session).filter(|delegation| delegation.is_awaited());
         let Some(delegation) = awaited else { return true };
-        // A client whose certificate is scoped to a directory gets no extension, even while it sends. It can keep
-        // others waiting only for the lifetime of its delegation.
+        // A client with a scoped certificate can keep others waiting only for the lifetime of its delegation.
         let is_scoped = delegation.within.is_some();
         if is_scoped {
             return false;

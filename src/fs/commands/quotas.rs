@@ -1,16 +1,12 @@
-//! Quotas: how much may be below a directory.
+//! Quotas, which limit the [`Total`] of a directory. If several directories above a file have quotas, each of them
+//! holds.
 //!
-//! A quota limits the number of names and bytes below a directory, at any depth. These two numbers are the [`Total`] of
-//! the directory. While any quota exists, the state keeps the totals of all directories up to date. A command that
-//! would take a total beyond its quota is refused, on all mounts alike. If several directories above a file have
-//! quotas, each of them holds.
+//! A total may exceed its quota already, as after the quota was lowered. Only a command that makes the total grow is
+//! refused.
 //!
-//! A total may exceed its quota already, as after the quota was lowered. Then nothing is deleted, and deleting,
-//! shrinking and overwriting still work. Only a command that makes the total grow is refused.
-//!
-//! A file counts once for each of its names, each time with all its bytes of data. Holes do not count, nor do files
-//! without a name. So a file with names in two directories counts in both. If the file counted only at its first name,
-//! a user could link it into a full directory and then delete the first name, and so exceed that directory's quota.
+//! A file counts once for each of its names, with all its bytes of data. Holes do not count, nor do files without a
+//! name. If a file counted only at its first name, a user could link it into a full directory and then delete the first
+//! name, and so exceed that directory's quota.
 //!
 //! Cost: a write to a file updates the totals above each of its names. So while there are quotas, a file gets at most
 //! [`LINKS_WITH_QUOTAS_MAX`] names.
@@ -38,22 +34,18 @@ pub(super) enum RestoredQuota {
 }
 
 impl RestoredQuota {
-    /// Convert the field `quota` of a [`RestoreStep`](crate::RestoreStep).
     pub(super) fn from_step(quota: Option<Quota>) -> RestoredQuota {
         quota.map_or(RestoredQuota::KeepOld, RestoredQuota::Replace)
     }
 }
 
 impl State {
-    /// Set the quota of a directory, for `user.keelfs.quota`. Only root may. A quota without any limit removes the
-    /// quota.
     pub(super) fn set_quota(&mut self, entry: &Entry, ino: Ino, quota: Quota) -> Outcome {
         self.linked_directory(ino)?;
         if entry.credentials.uid != 0 {
             return Err(Refusal::NotPermitted);
         }
         self.put_quota(ino, quota.is_limited().then_some(quota));
-        // Only update the ctime and the index of the inode's last change.
         self.update_metadata(entry, ino, |_| {});
         Ok(Reply::Done)
     }
@@ -69,7 +61,6 @@ impl State {
         if !self.has_quotas() {
             return Ok(());
         }
-        // Sum up the changes for each quota above them.
         let mut by_quota = BTreeMap::<Ino, TotalChange>::new();
         for change in changes {
             for directory in self.derived.upwards(change.directory).filter(|above| self.quotas.contains(above)) {
@@ -88,17 +79,16 @@ impl State {
         self.quota_allows_with_usage(directory, self.derived.total(directory), added, removed)
     }
 
-    /// As [`State::quota_allows`], but the caller states the directory's total before the change, as `used`. A restore
-    /// needs that, because the stored totals already contain the restored tree.
+    /// As [`State::quota_allows`], with `used` as the total before the change. A restore needs that, because the stored
+    /// totals already contain the restored tree.
     pub(super) fn quota_allows_with_usage(&self, directory: Ino, used: Total, added: Total, removed: Total) -> bool {
         let Some(quota) = self.quotas.get(&directory) else { return true };
-        // Mounts with write-behind reserve space in quotas for their queued changes. That space is not free either.
         let taken = used.plus(self.reserved(directory));
         fits(quota.bytes, taken.bytes, added.bytes, removed.bytes)
             && fits(quota.files, taken.files, added.files, removed.files)
     }
 
-    /// Check that quotas allow a new name in a directory. `added` is the name with its data.
+    /// `added` is the name with its data.
     pub(super) fn check_quotas_for_name(&self, directory: Ino, added: Total) -> Result<(), Refusal> {
         self.check_quotas(&[TotalChange { directory, added, removed: Total::ZERO }])
     }
@@ -108,8 +98,6 @@ impl State {
         if !self.has_quotas() || added <= removed {
             return Ok(());
         }
-        // In each directory above the file, the bytes count once for each of the file's names below that directory.
-        // A directory without a quota allows every change.
         for (directory, names) in self.derived.directories_above(ino) {
             let total = |bytes| Total { files: 0, bytes }.times(names);
             if !self.quota_allows(directory, total(added), total(removed)) {
@@ -119,8 +107,7 @@ impl State {
         Ok(())
     }
 
-    /// Check that quotas allow a rename of `moved` from the directory `from` to the directory `to`. `replaced` is the
-    /// inode at the new name, if any.
+    /// `from` and `to` are the directories, and `replaced` is the inode at the new name.
     pub(super) fn check_quotas_for_rename(
         &self,
         mode: RenameMode,
@@ -132,10 +119,8 @@ impl State {
         if !self.has_quotas() {
             return Ok(());
         }
-        // The weight of an inode is what one of its names adds to a total: the name, its data, and everything below it.
         let moved_total = self.weight(moved);
         let replaced_total = replaced.map_or(Total::ZERO, |ino| self.weight(ino));
-        // What is at the old name afterwards. A whiteout is a device file that overlayfs reads as a deleted name.
         let left_behind = match mode {
             RenameMode::Exchange => replaced_total,
             RenameMode::Whiteout => Total::file(0),
@@ -147,7 +132,6 @@ impl State {
         ])
     }
 
-    /// How many names a file may get.
     pub(super) fn links_max(&self) -> u32 {
         if self.has_quotas() { LINKS_WITH_QUOTAS_MAX } else { LINKS_MAX }
     }
@@ -157,7 +141,7 @@ impl State {
     }
 }
 
-/// Whether a change keeps a limit. A change that adds no more than it removes always does.
+/// A change that adds no more than it removes always fits.
 fn fits(limit: Option<u64>, used: u64, added: u64, removed: u64) -> bool {
     match (limit, added.checked_sub(removed)) {
         (Some(limit), Some(more)) if more > 0 => used.saturating_add(more) <= limit,

@@ -1,11 +1,8 @@
-//! `fallocate(2)` and `copy_file_range(2)`: operations on ranges of files that move no data.
+//! `fallocate(2)` and `copy_file_range(2)`: operations on ranges of files that move no data, but only share, remove or
+//! shift extents.
 //!
-//! A file is a list of *extents*, each a part of a *body*, the data of a log entry. A copy gives the target extents
-//! that refer to the same bodies as those of the source. `fallocate` removes extents, or gives them other offsets.
-//!
-//! `fallocate` reserves no space here: every later write needs new space in the log anyway. So the modes that should
-//! reserve space (`Extend` and `KeepSize`) change at most the size, and the range stays a hole. They still fail if a
-//! quota has no space for the range.
+//! `fallocate` reserves no space here: every later write needs new space in the log anyway. So `Extend` and `KeepSize`
+//! change at most the size, and the range stays a hole. They still fail if a quota has no space for the range.
 //!
 //! Difference from ext4: collapsing and inserting ranges needs no alignment, because there are no blocks.
 
@@ -15,15 +12,13 @@ use crate::state::{Entry, State};
 use crate::{AllocateMode, Ino, Outcome, Refusal, Reply};
 use keelfs_base::limits::COPY_EXTENTS_MAX;
 
-/// Whether quotas may refuse a copy.
 #[derive(PartialEq)]
 pub(super) enum QuotaCheck {
     Enforce,
-    /// Quotas count the copy, but do not refuse it. A restore copies in this way.
+    /// Quotas count the copy, but do not refuse it.
     Skip,
 }
 
-/// An offset in a file.
 #[derive(Clone, Copy)]
 pub(super) struct FilePosition {
     pub ino: Ino,
@@ -31,7 +26,6 @@ pub(super) struct FilePosition {
 }
 
 impl State {
-    /// Execute `fallocate(2)`.
     pub(crate) fn allocate(
         &mut self,
         entry: &Entry,
@@ -46,14 +40,12 @@ impl State {
         }
         let end = checked_end(offset, length)?;
         if matches!(mode, AllocateMode::Extend | AllocateMode::KeepSize) {
-            // The quotas must allow that the whole range is filled with data.
             let data_bytes = length;
             self.check_quotas_for_range(ino, offset..end, data_bytes)?;
         }
 
         match mode {
             AllocateMode::Extend if end > size => self.resize(entry, ino, end),
-            // Neither the size nor the data changes, but the call still clears setuid and setgid, as a write does.
             AllocateMode::Extend | AllocateMode::KeepSize => self.drop_privileges_as_by_write(entry, ino),
             AllocateMode::PunchHole | AllocateMode::ZeroRange { keep_size: true } => {
                 self.zero(entry, ino, offset, end, size);
@@ -64,7 +56,6 @@ impl State {
             AllocateMode::Collapse => self.collapse(entry, ino, offset, end),
             AllocateMode::Insert if offset >= size => return Err(Refusal::Invalid),
             AllocateMode::Insert => {
-                // The file grows by `length`, and must not become too large.
                 checked_end(size, length)?;
                 self.insert(entry, ino, offset, length);
             }
@@ -80,7 +71,6 @@ impl State {
         });
     }
 
-    /// Remove `from..to` from the file. Later data moves towards the start.
     fn collapse(&mut self, entry: &Entry, ino: Ino, from: u64, to: u64) {
         let length = to.saturating_sub(from);
         self.update_content(entry, ino, |state, size| {
@@ -90,7 +80,6 @@ impl State {
         });
     }
 
-    /// Insert a hole. Later data moves towards the end.
     fn insert(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u64) {
         self.update_content(entry, ino, |state, size| {
             state.shift(ino, offset, |start| start.saturating_add(length));
@@ -98,7 +87,6 @@ impl State {
         });
     }
 
-    /// [`Command::CopyRange`](crate::Command::CopyRange).
     pub(super) fn copy_file_range(
         &mut self,
         entry: &Entry,
@@ -122,7 +110,7 @@ impl State {
         length: u64,
         quota_check: QuotaCheck,
     ) -> Outcome {
-        // The source may be in a snapshot. Its inode number then also identifies the snapshot, and `live` strips that.
+        // The source may be in a snapshot.
         let source_tree = self.tree_of(from.ino)?;
         let source = from.ino.live();
         let available = source_tree.file(source)?.size().saturating_sub(from.offset);
@@ -148,14 +136,11 @@ impl State {
             self.check_quotas_for_range(to.ino, to.offset..end, data_bytes)?;
         }
 
-        // Restores recognize an unchanged copy by its *fingerprint*, a hash of its extents. A defragmented file has a
-        // *correction*, a number that keeps this hash as it was (see `rewrite.rs`). So its copy needs that number too.
-        // A copy may take several commands. Only the first, which finds a target without data, sets the correction.
+        // A copy must have the fingerprint of its source. It may take several commands, and only the first, which finds
+        // a target without data, sets the correction.
         if self.file(to.ino)?.allocated() == 0 {
             self.corrections.set(to.ino, correction);
         }
-        // Count the copied extents for the estimate of the snapshots' memory. Each of them changes the map of the
-        // bodies in use, so the live tree shares less of that map with the snapshots.
         self.snapshots.count_shared_extents(shared.len());
         self.update_content(entry, to.ino, |state, size| {
             state.punch_hole(to.ino, to.offset, end);
@@ -167,9 +152,8 @@ impl State {
         Ok(Reply::Copied(copied))
     }
 
-    /// The first [`COPY_EXTENTS_MAX`] extents in a range of a file, each with its distance from the start of the range.
-    /// Also returns how many bytes of the range these extents and the holes around them cover: up to the first extent
-    /// that is left out, or else the whole `length`.
+    /// The first [`COPY_EXTENTS_MAX`] extents in a range, each with its distance from the start of the range. Also
+    /// returns how many bytes of the range these extents and the holes around them cover.
     fn extents_to_share(&self, ino: Ino, offset: u64, length: u64) -> (Vec<(u64, Extent)>, u64) {
         let mut parts = self.clipped_extents(ino, offset, offset.saturating_add(length));
         let distance = |start: u64| start.saturating_sub(offset);

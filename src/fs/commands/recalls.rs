@@ -1,18 +1,14 @@
-//! Recalls: the cluster takes back inodes that it has lent to a mount, because a command needs them.
+//! Recalls the delegations that are in the way of a command.
 //!
-//! With write-behind, a mount *borrows* inodes, and queues its changes of them in memory. Its right to do so is a
-//! *delegation*, and the mount is the *holder*. For example, mount A has borrowed a file, and mount B sends a `Write`
-//! to that file:
+//! For example, mount A has borrowed a file, and mount B sends a `Write` to that file:
 //!
-//! 1. The state machine refuses the write as `Delegated`, and marks A's delegation as *recalled*.
+//! 1. The state machine refuses the write as `Delegated`, and marks A's delegation as recalled.
 //! 2. A sends the rest of its queued changes, and returns the delegation.
 //! 3. B's node waits until the delegation has ended. B then sends the write again, and now it is executed.
 //!
-//! A [`Blocked`] describes one recall: the id of the delegation, which is a log index, and the [`Cause`]. Usually a
-//! client waits for the recall, as B does. The delegation is then *awaited*, and a holder that stays silent loses it.
+//! If a client waits, as B does, the delegation is *awaited*, and a borrower that stays silent loses it.
 //!
-//! Recalls also free the locks of a silent mount. The cluster keeps the session of such a mount alive while nobody
-//! needs its locks. This [*courtesy*](super::courtesy) is recalled like a delegation, with the session's id as its id.
+//! The [courtesy](super::courtesy) of a silent mount is recalled like a delegation, with the session's id as its id.
 
 use crate::interface::description::Operand;
 use crate::state::State;
@@ -27,25 +23,22 @@ use std::collections::BTreeSet;
 
 /// An expiry waits this long after its deadline before it recalls a delegation, so that one recall serves many files.
 const EXPIRY_RECALL_DELAY_NS: u64 = 400_000_000;
-/// An expiry is late if its deadline has passed by more than this.
 const LATE_EXPIRY_NS: u64 = 2_000_000_000;
 
 /// What the leader does about an inode whose deadline has passed.
 enum ExpiryPlan {
-    /// Propose the expiry. No delegation is in its way.
     Execute,
     /// Propose the expiry, which will be refused, but recalls this delegation and any others in its way.
-    Recall { delegation: LogIndex },
+    Recall {
+        delegation: LogIndex,
+    },
     /// Propose nothing: it is too early for a recall, or all delegations in the way are being recalled anyway.
     Wait,
 }
 
 impl State {
-    /// Whether a client waits for the end of the delegation or the courtesy with this id. `None` if this state has no
-    /// such delegation or courtesy: it has ended, or has not begun yet.
-    ///
-    /// No client waits for a recall whose cause is an expiry or the stop of a node. Such a recall gives `Some(false)`,
-    /// and a silent holder keeps its delegation.
+    /// Whether a client waits for the end of the delegation or the courtesy with this id. `None` if that has ended, or
+    /// has not begun yet. A recall for an expiry or for the stop of a node gives `Some(false)`.
     pub fn is_recalled(&self, delegation: LogIndex) -> Option<bool> {
         match self.delegations.find(delegation) {
             Some((_, found)) => Some(found.is_awaited()),
@@ -58,15 +51,14 @@ impl State {
 
     /// A recall with this cause for each delegation that has borrowed this inode, or something below it.
     pub fn delegations_below(&self, ino: Ino, cause: Cause) -> Vec<Blocked> {
-        // `shares` pairs a session with each inode that it has borrowed, and with each directory above those inodes. A
-        // borrowed file without a name has no directory above it, so for the root every delegation counts.
+        // A borrowed file without a name has no directory above it, so for the root every delegation counts.
         let is_below = |session| ino == Ino::ROOT || self.delegations.shares.contains(&(ino, session));
         let below = self.delegations.active.iter().filter(|(session, _)| is_below(**session));
         below.map(|(_, delegation)| Blocked { delegation: delegation.id, cause }).collect()
     }
 
-    /// Mark a delegation as recalled, or withdraw the courtesy with this id. An id names only one of the two, so both
-    /// are tried. If a client already waits for the delegation, the earlier cause stays.
+    /// An id names either a delegation or a courtesy, so both are tried. If a client already waits, the earlier cause
+    /// stays.
     pub(super) fn recall(&mut self, Blocked { delegation, cause }: Blocked) {
         if let Some((session, found)) = self.delegations.find(delegation).filter(|(_, found)| !found.is_awaited()) {
             self.delegations.active.insert(session, Delegation { recalled: Some(cause), ..found.clone() });
@@ -74,8 +66,8 @@ impl State {
         self.withdraw_courtesy(SessionId(delegation.0));
     }
 
-    /// If there are conflicts, recall them, and fail with `Delegated`. All are recalled at once, because the first
-    /// holder would otherwise borrow again before the last one has returned its delegation.
+    /// All conflicts are recalled at once, because the first borrower would otherwise borrow again before the last one
+    /// has returned its delegation.
     pub(super) fn recall_and_refuse_if_any(&mut self, conflicts: Vec<Blocked>) -> Result<(), Refusal> {
         let Some(&first) = conflicts.first() else { return Ok(()) };
         for blocked in conflicts {
@@ -101,29 +93,25 @@ impl State {
         found
     }
 
-    /// Some commands conflict with more than their *operands*, the inodes and names that they mention.
     fn conflicts_beyond_operands(&self, command: &Command) -> Vec<Blocked> {
         match command {
             Command::Node(NodeCommand::Raise { .. }) => self.delegations_below(Ino::ROOT, Cause::Upgrade),
-            // A snapshot must contain all queued changes. So must the view of a backup, and both use the same cause.
             Command::Snapshot(SnapshotCommand::Create { .. }) => self.delegations_below(Ino::ROOT, Cause::View),
             // After this command, the directory may no longer be a folder for temporary files. Files that are queued
             // below it were created while it still was one, so they must arrive first.
             Command::SetDefaultTtl { ino, .. } if self.is_folder(*ino) => {
                 self.delegations_below(*ino, Cause::Inode(*ino))
             }
-            // A delegation reserves space in the quotas above its inodes. Quotas do not refuse the steps that build a
-            // restored tree, so a restore could take the space on which the holder's queued changes rely.
+            // Quotas do not refuse the steps that build a restored tree, so a restore could take the reserves on which
+            // queued changes rely.
             Command::Restore(_) => self.reserves_above(command),
             _ => Vec::new(),
         }
     }
 
-    /// Add the delegations that have borrowed an inode of this operand, or one in a subtree that the operand affects.
     fn add_conflicts_of(&self, operand: Operand, found: &mut Vec<Blocked>) {
         // A rename or a new quota affects all that is below a directory.
         let affected_subtree = match operand {
-            // Releasing an orphan, reporting a closed file and asking for a grant never wait for a holder.
             Operand::Released(_) | Operand::Mentioned(_) | Operand::Granted(_) => return,
             Operand::Tree(ino) => Some(ino),
             Operand::Name(parent, name) => self.dentry(parent, name).map(|dentry| dentry.ino),
@@ -136,11 +124,11 @@ impl State {
         }
     }
 
-    /// Whether the command is an expiry that is not urgent. Such an expiry recalls with [`Cause::Expiry`], which does
-    /// not count as a waiting client: the holder may borrow again at once, and loses nothing while it is silent.
+    /// An expiry that is not urgent recalls with [`Cause::Expiry`]: the borrower may borrow again at once, and loses
+    /// nothing while it is silent.
     ///
     /// An expiry becomes urgent once it is late, because a program may have set the deadline to remove a secret in
-    /// time. A deadline that comes from a folder for temporary files never becomes urgent.
+    /// time. A folder deadline never becomes urgent.
     fn is_expiry_that_can_wait(&self, command: &Command) -> bool {
         let Command::Expire { ino, deadline } = command else { return false };
         let is_late = self.cluster.0.saturating_sub(deadline.0) > LATE_EXPIRY_NS;
@@ -183,16 +171,15 @@ impl State {
         }
     }
 
-    /// Whether this recall would tell the holder something new. [`Cause::Expiry`] says only that the delegation is
-    /// recalled. The other causes of a conflict also say that a client waits.
+    /// Whether this recall would tell the borrower something new. All causes but [`Cause::Expiry`] also say that a
+    /// client waits.
     fn is_new_recall(&self, Blocked { delegation, cause }: Blocked) -> bool {
         let Some((_, found)) = self.delegations.find(delegation) else { return false };
         if cause == Cause::Expiry { found.recalled.is_none() } else { !found.is_awaited() }
     }
 
-    /// If a quota has refused this command, the delegations whose reserved space may be the reason. Otherwise none.
+    /// If a quota has refused this command, the delegations whose reserves may be the reason.
     pub(super) fn reserves_in_the_way(&self, command: &Command, outcome: &Outcome) -> Vec<Blocked> {
-        // A transaction reports the refusal of one of its steps in the reply `Aborted`.
         let (Err(why) | Ok(Reply::Aborted { why, .. })) = outcome else { return Vec::new() };
         if *why == Refusal::QuotaExceeded && self.has_delegations() { self.reserves_above(command) } else { Vec::new() }
     }

@@ -1,18 +1,8 @@
-//! The steps of a restore, which puts a saved tree back into the file system. Only root may send them.
+//! Executes each [`RestoreStep`]. Only root may send them.
 //!
-//! Programs must not see half a tree. So the client first builds the tree below a hidden directory, with the steps
-//! `Make`, `Write`, `Link` and `Copy`. One last step then makes the tree visible. In that step, `inner` is the inode of
-//! the hidden directory (or of a single hidden file), `name` is its name, and `directory` is its parent:
-//!
-//! * `Rename` or `Replace` gives `inner` its final name.
-//! * `Exchange` or `Merge` moves the entries of `inner` up into `directory`.
-//!
-//! A quota limits the *total* of its directory: the numbers of names and bytes below the directory. While the new tree
-//! is built, it needs space beside the tree that it replaces. So only the last step checks the quotas, and it counts as
-//! if the old tree were deleted already.
-//!
-//! Also, a saved tree may hold what new writes could not create, such as more data than a quota that was lowered since.
-//! The earlier steps must not refuse that.
+//! While the new tree is built, it needs space beside the tree that it replaces. A saved tree may also hold what new
+//! writes could not create, such as more data than a quota that was lowered since. So only the last step checks the
+//! quotas, and it counts as if the old tree were deleted already.
 
 use super::contents::checked_end;
 use super::names::{RequestedMode, inode_kind};
@@ -41,8 +31,7 @@ impl State {
             }
             RestoreStep::Link { ino, parent, name } => {
                 self.linked_inode(*ino)?;
-                // Quotas lower the limit for an ordinary link. But a saved file may have more names than that, so the
-                // limit here is always `LINKS_MAX`.
+                // A saved file may have more names than the lower limit under quotas allows.
                 self.check_link(*ino, *parent, name, LINKS_MAX)?;
                 self.add_link(entry, *ino, *parent, name)
             }
@@ -67,8 +56,6 @@ impl State {
         }
     }
 
-    /// Create an inode with the attributes in `changes`. A file gets the body of the entry, of `length` bytes, as its
-    /// content.
     fn restore_inode(
         &mut self,
         entry: &Entry,
@@ -89,14 +76,12 @@ impl State {
         changes.check()?;
 
         let ino = self.create(entry, parent, &directory, name, kind, RequestedMode::NO_PERMISSIONS);
-        // In a folder for temporary files, `create` has given the inode a deadline. But a restored inode must have only
-        // the deadline that was saved with it, which the client sets later.
+        // A restored inode must have only the deadline that was saved with it, which the client sets later.
         self.end_folder_deadline(ino);
         self.put_data(entry, ino, 0, length);
         self.set_attributes(entry, ino, changes)
     }
 
-    /// Copy the content of `from` to `to`, from `offset` on, as far as one command can.
     fn copy_restored(&mut self, entry: &Entry, from: Ino, to: Ino, offset: u64) -> Outcome {
         // The file has its saved mtime already, which the copy must not change.
         let mtime = self.file(to)?.mtime;
@@ -108,7 +93,6 @@ impl State {
         Ok(copied)
     }
 
-    /// Make the hidden inode `inner` visible, by renaming it from `name` to `to` within `directory`.
     fn rename_restored(
         &mut self,
         entry: &Entry,
@@ -121,7 +105,6 @@ impl State {
         self.lookup_expected(directory, name, Some(inner))?;
         // With `NoReplace`, an inode at the name `to` frees no space: it makes the rename below fail.
         let replaced = self.dentry(directory, to).filter(|_| mode == RenameMode::Replace);
-        // The weight of an inode is what it adds to a total: its name, its data, and everything below it.
         let old = replaced.map_or(Total::ZERO, |dentry| self.weight(dentry.ino));
         // The hidden name becomes the final name, so no name is left to delete.
         let deleted_later = Total::ZERO;
@@ -131,8 +114,6 @@ impl State {
         self.rename(entry, &location(name), &location(to), mode, SeenInodes::UNCHECKED)
     }
 
-    /// Make the entries of the hidden directory `inner` visible, by exchanging them with those of `outer`, the
-    /// directory that contains it.
     fn exchange_restored(
         &mut self,
         entry: &Entry,
@@ -146,15 +127,13 @@ impl State {
 
         let lowest_checked = match quota {
             RestoredQuota::KeepOld => Some(outer),
-            // The tree may have exceeded its quota when it was saved, which must not fail the restore. So only the
-            // quotas above `outer` are checked. The root has none above it.
+            // The tree may have exceeded its quota when it was saved, which must not fail the restore.
             RestoredQuota::Replace(_) => self.derived.parent(outer),
         };
         if let Some(lowest) = lowest_checked {
             let new = self.derived.total(inner);
             let old = self.total_beside(outer, inner);
-            // The client deletes the hidden directory afterwards, with the old entries. So the hidden directory itself,
-            // which adds one name and no bytes to a total, does not count.
+            // The client deletes the hidden directory afterwards, so its name does not count.
             let hidden_name = Total::file(0);
             self.check_final_quotas(lowest, new, old, hidden_name)?;
         }
@@ -164,10 +143,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Check that the quotas at and above the directory `lowest` allow the tree `new` in place of the tree `old`.
-    ///
-    /// The totals of these directories already contain what the restore has added: `new`, and `deleted_later`, which
-    /// belongs to neither tree and which the client deletes afterwards. Both are subtracted first.
+    /// Check that the quotas at and above `lowest` allow the tree `new` in place of the tree `old`. Their totals
+    /// already contain `new`, and `deleted_later`, which belongs to neither tree.
     fn check_final_quotas(&self, lowest: Ino, new: Total, old: Total, deleted_later: Total) -> Result<(), Refusal> {
         for directory in self.derived.upwards(lowest) {
             let before_restore = self.derived.total(directory).minus(new).minus(deleted_later);
@@ -178,9 +155,8 @@ impl State {
         Ok(())
     }
 
-    /// Whether the usage of each quota at or above this directory is at most twice its limit, which leaves space for an
-    /// old tree and a new one. A node lets a client with a scoped certificate build a restored tree only while this
-    /// holds, because that client could otherwise use any amount of space.
+    /// Whether each quota at or above this directory is used at most twice over, which leaves space for an old tree and
+    /// a new one.
     pub(crate) fn is_within_twice_the_quotas(&self, directory: Ino) -> bool {
         let holds = |limit: Option<u64>, used| limit.is_none_or(|limit| used <= limit.saturating_mul(2));
         self.derived.upwards(directory).all(|above| {

@@ -1,17 +1,14 @@
-//! A rewrite defragments a file: it moves data of the file into one new body, and leaves the inode alone. A *body* is
-//! the data of a log entry, and a file is a list of *extents*, each a part of a body.
+//! A *rewrite* defragments a file: it moves data of the file into one new body, and leaves the inode alone.
 //!
 //! The leader reads the data, and proposes a copy of it. Clients may write in between. For example, the leader reads
-//! bytes 0..100, and a write replaces bytes 40..50 before the rewrite is applied. The rewrite then moves only 0..40 and
-//! 50..100.
+//! bytes 0..100, and a write replaces bytes 40..50. The rewrite then moves only 0..40 and 50..100. That is safe because
+//! bodies never change: wherever the file still refers to the bytes that the leader has read, it may refer to their
+//! copy instead.
 //!
-//! That is safe because bodies never change. Wherever the file still refers to the bytes that the leader has read, it
-//! may refer to their copy instead. All other ranges were changed meanwhile, and stay as they are.
-//!
-//! A rewrite must not change the *fingerprint* of its file. By that hash, a restore or a comparison of snapshots tells
-//! that one file is an unchanged copy of another. The state has no bytes to hash, but a copy shares the extents of its
-//! source, so the fingerprint is the sum of the hashes of a file's extents. A rewrite gives the file other extents. So
-//! each rewritten file has a *correction*: a number that is added to the sum, and keeps the fingerprint as it was.
+//! By the *fingerprint* of a file, a restore or a comparison of snapshots tells that it is an unchanged copy of
+//! another. The state has no bytes to hash, but a copy shares the extents of its source, so the fingerprint is the sum
+//! of the hashes of the extents. A rewrite must not change it. So each rewritten file has a *correction*: a number that
+//! is added to the sum.
 
 use crate::state::hash::hash_of;
 use crate::state::records::Extent;
@@ -20,15 +17,11 @@ use crate::{CopiedExtent, Ino, Outcome, Reply, Rewrite};
 use keelfs_base::bugs::{self, Bug};
 
 impl State {
-    /// Execute a rewrite. `extents` are the extents as the leader has read them, and the body of the entry has their
-    /// bytes, one after the other.
     pub(super) fn rewrite(&mut self, entry: &Entry, Rewrite { ino, extents }: &Rewrite) -> Outcome {
         // The new extents, each with its offset in the file.
         let mut moved: Vec<(u64, Extent)> = Vec::new();
         let mut body_offset = 0_u32;
         for source in extents {
-            // The copy of the whole extent in the new body. The file gets only those parts of the copy that no client
-            // has changed since the leader's read.
             let copy = Extent { length: source.length, index: entry.index, offset: body_offset };
             for (from, to) in self.unchanged_ranges(*ino, *source) {
                 if let Some((start, part)) = copy.clip(source.start, from, to) {
@@ -44,12 +37,11 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// The ranges `from..to` of the file that still refer to the bytes of `source`, an extent that the leader has read.
+    /// The ranges `from..to` of the file that still refer to the bytes of `source`.
     fn unchanged_ranges(&self, ino: Ino, source: CopiedExtent) -> impl Iterator<Item = (u64, u64)> + '_ {
         let as_read = Extent { length: source.length, index: source.index, offset: source.offset };
         self.clipped_extents(ino, source.start, source.end()).filter_map(move |(from, current)| {
             let to = current.end(from);
-            // The range is unchanged if the extent that was read, cut to this range, is the current extent.
             let is_unchanged = as_read.clip(source.start, from, to) == Some((from, current));
             // A deliberate bug, which the simulation must find: the rewrite undoes the writes since the leader's read.
             let skips_check = bugs::is_enabled(Bug::RewriteOvertakesWrite);
@@ -57,12 +49,11 @@ impl State {
         })
     }
 
-    /// Put a new extent in place of the old ones, and adjust the correction so that the file keeps its fingerprint.
+    /// Put a new extent in place of the old ones, and keep the fingerprint.
     fn move_range(&mut self, ino: Ino, start: u64, extent: Extent) {
         let end = extent.end(start);
-        // The move also changes the extents that it cuts. If 40..50 is moved out of an extent 0..100, the remainders
-        // 0..40 and 50..100 have new hashes too. They lie outside the range, but overlap 39..51, and `hash_of_extents`
-        // hashes each overlapping extent as a whole. So the range is widened by one byte on each side.
+        // The remainders of the extents that the move cuts get new hashes too. The range is widened by one byte on each
+        // side, so that it overlaps them.
         let hash_around = |state: &State| state.hash_of_extents(ino, start.saturating_sub(1), end.saturating_add(1));
 
         let before = hash_around(self);
@@ -74,8 +65,7 @@ impl State {
         self.corrections.insert(ino, correction);
     }
 
-    /// The fingerprint of a file: a hash that is equal for a file and its copy, even after either was rewritten. Files
-    /// with other data have other values.
+    /// Equal for a file and its copy, even after either was rewritten.
     pub(crate) fn data_fingerprint(&self, ino: Ino) -> u128 {
         self.hash_of_extents(ino, 0, u64::MAX).wrapping_add(self.correction(ino))
     }
@@ -90,8 +80,7 @@ impl State {
     }
 }
 
-/// Append the extent `next`, which begins at the file offset `start`. It is joined with the last extent if it continues
-/// that extent in both the file and the body. All these extents are in the same body.
+/// All these extents are in the same body.
 fn push_or_join(extents: &mut Vec<(u64, Extent)>, start: u64, next: Extent) {
     match extents.last_mut() {
         Some((at, last)) if last.end(*at) == start && last.offset.saturating_add(last.length) == next.offset => {

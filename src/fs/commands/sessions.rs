@@ -1,14 +1,8 @@
-//! Opens, renews and ends sessions. A *session* represents one client in the state, and owns that client's locks.
+//! Opens, renews and ends sessions, and keeps their replies.
 //!
 //! A request renews its session. A session that stays silent for its lifetime, in cluster time, is due to end. But it
-//! ends only by an `EndSession` that the leader proposes, and each node checks again when it applies that entry. For
-//! example, the leader proposes the end of a session, but a request of the client enters the log first: then the
-//! session continues. When a session ends, its locks and its ephemeral files are removed, and it no longer keeps
-//! *orphans* alive: the files without a name that it may have open.
-//!
-//! The state keeps the reply to each request of a session, so that a repeated request is not executed again. Each
-//! request also carries `first_outstanding`, the lowest sequence number whose reply the client still needs. The replies
-//! below that number are deleted. `Session::kept` counts the replies that the state still has for the session.
+//! ends only by an `EndSession` that the leader proposes, and each node checks again when it applies that entry. So if
+//! a request of the client enters the log first, the session continues.
 //!
 //! The replies of a mount outlast the expiry of its session. So a call that has waited through an outage still learns
 //! whether it was executed.
@@ -45,19 +39,12 @@ impl State {
         Ok(Reply::Session(id))
     }
 
-    /// Record that the session is active, and delete replies that its client no longer needs. Returns the updated
-    /// session.
+    /// Also deletes the replies that the client no longer needs. Returns the updated session.
     pub(super) fn renew_session(&mut self, entry: &Entry, request: &Request) -> Result<Session, Refusal> {
         let mut session = self.sessions.get(&request.session).ok_or(Refusal::SessionEnded)?.clone();
-        // Normally every request renews its session. The exception is a mount that makes other clients wait, because
-        // they need inodes that are delegated to it for write-behind. Its request counts only if the mount is still
-        // sending its queued changes (see `renews`). Otherwise the mount could keep those clients waiting just by
-        // staying alive.
         if self.renews(request) {
             session.last_seen = entry.now;
-            // The leader lets the session of a silent mount outlive its lifetime, which is called *courtesy*. When
-            // another client needs what the session holds, the courtesy is withdrawn, so that the leader ends the
-            // session. If this request has come before that end, the mount gets courtesy again for its next silence.
+            // The request has come before the end of the session, so a withdrawn courtesy applies again.
             self.restore_courtesy(request.session);
         }
         session.first_outstanding = session.first_outstanding.max(request.first_outstanding);
@@ -67,7 +54,7 @@ impl State {
         Ok(session)
     }
 
-    /// Delete the replies of a session below a sequence number. Returns their number.
+    /// Returns the number of deleted replies.
     fn delete_replies(&mut self, id: SessionId, below: Sequence) -> u32 {
         let keys: Vec<_> = self.replies.range((id, Sequence(0))..(id, below)).map(|(key, _)| *key).collect();
         for key in &keys {
@@ -76,7 +63,7 @@ impl State {
         u32::try_from(keys.len()).unwrap_or(u32::MAX)
     }
 
-    /// Keep the result of a request in case it arrives again. Does nothing if the request has ended the session.
+    /// Does nothing if the request has ended the session.
     pub(crate) fn keep_reply(&mut self, id: SessionId, sequence: Sequence, outcome: &Outcome) {
         let Some(mut session) = self.sessions.get(&id).cloned() else { return };
         let is_new = self.replies.insert((id, sequence), outcome.clone()).is_none();
@@ -96,10 +83,7 @@ impl State {
         self.replies.get(&(request.session, request.sequence))
     }
 
-    /// Execute `KeepAlive`. The session is renewed already, as by any request.
-    ///
-    /// A session *holds* each orphan that its client may have open, and an orphan is deleted when no session holds it.
-    /// `closed` are the orphans that the client does not have open.
+    /// The session is renewed already, as by any request.
     pub(super) fn keep_alive(&mut self, entry: &Entry, closed: &[Ino]) -> Outcome {
         for ino in closed {
             self.release_hold(entry.session, *ino);
@@ -107,33 +91,27 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Set how long the session of this entry may be silent, as `keelfs lock` does.
     pub(super) fn set_lifetime(&mut self, entry: &Entry, ns: u64) -> Outcome {
         if !SESSION_LIFETIMES_NS.contains(&ns) {
             return Err(Refusal::Invalid);
         }
-        // The index `session_deadlines` lists the session under a deadline that is computed from its lifetime. So the
-        // session leaves the index while it has the old lifetime, and enters it again with the new one.
+        // The index of deadlines depends on the lifetime, so the session leaves it while it has the old one.
         let session = self.remove_session(entry.session).ok_or(Refusal::SessionEnded)?;
         self.lifetimes.insert(entry.session, ns);
         self.put_session(entry.session, session);
         Ok(Reply::Done)
     }
 
-    /// End the session of this entry, because its client asks for that.
     pub(super) fn close_session(&mut self, entry: &Entry) -> Outcome {
         self.delete_all_replies(entry.session);
         self.end_session(entry, entry.session);
         Ok(Reply::Done)
     }
 
-    /// End a silent session, as proposed by the leader, unless it has been active since `last_seen`.
     pub(super) fn expire_session(&mut self, entry: &Entry, id: SessionId, last_seen: ClusterTime) -> Outcome {
         let is_due = |session: &Session| session.last_seen == last_seen && self.deadline_of(id, session) <= entry.now;
         let Some(session) = self.sessions.get(&id).cloned().filter(is_due) else { return Ok(Reply::Done) };
 
-        // Only the replies of a mount outlast its session. A mount registers its session, and only that registration
-        // adds an item to `courtesies`.
         let is_mount = self.outages.courtesies.contains(&id);
         if is_mount {
             self.keep_ended_session(id, session);
@@ -144,7 +122,6 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Keep an expired session for the sake of its replies. If too many are kept, the oldest one is forgotten.
     fn keep_ended_session(&mut self, id: SessionId, session: Session) {
         let ended = &mut self.outages.ended;
         ended.insert(id, session);
@@ -157,20 +134,13 @@ impl State {
         }
     }
 
-    /// The result of a request whose session, `ended`, has expired but still has its replies. The result is one of:
-    ///
-    /// * The kept reply.
-    /// * `SessionEndedBefore`: the request has had no lasting effect.
-    /// * `SessionEnded`: it is unknown whether the request was executed.
+    /// The result of a request whose session, `ended`, has expired but still has its replies.
     pub(super) fn outcome_after_end(&self, ended: &Session, request: &Request) -> Outcome {
-        // For two kinds of requests, a missing reply does not prove that the request was not executed. Replies to
-        // `Queued` (the changes of write-behind) are never kept, and replies below `first_outstanding` were deleted.
+        // A missing reply proves nothing for `Queued`, whose replies are never kept, nor below `first_outstanding`.
         let is_queued = matches!(request.command, Command::Queued(_));
         if is_queued || request.sequence < ended.first_outstanding {
             return Err(Refusal::SessionEnded);
         }
-        // The effect of some commands, such as a lock, has ended with the session. The kept reply would tell the client
-        // that it still has the lock.
         if request.command.delivery().ends_with_session {
             return Err(Refusal::SessionEndedBefore);
         }
@@ -185,17 +155,14 @@ impl State {
     }
 
     fn end_session(&mut self, entry: &Entry, id: SessionId) {
-        // Remove what the state has recorded about the session as a mount.
         self.outages.courtesies.remove(&id);
         self.outages.mounts.remove(&id);
         self.remove_fenced_programs(id);
 
-        // The changes that write-behind has not sent yet are lost.
         self.revoke_delegation(id, LossCause::SessionEnded);
         self.delegations.queues.remove(&id);
 
-        // Removing an ephemeral file leaves an orphan, which every existing session then holds until it reports that it
-        // does not have the file open. This session will report nothing more, so it is removed before its files.
+        // The session is removed before its ephemeral files, so that it does not become their keeper.
         self.remove_session(id);
         self.locks.end_session(id);
         self.end_ephemerals(entry, id);
@@ -212,7 +179,6 @@ impl State {
         ends.chain(self.due_expiries(now))
     }
 
-    /// The earliest deadline of an inode, if any.
     pub fn next_expiry(&self) -> Option<ClusterTime> {
         self.derived.deadlines.get_min().map(|(deadline, _)| *deadline)
     }

@@ -1,14 +1,8 @@
-//! Taking and deleting snapshots of the tree. A snapshot is a clone of the state, which shares all unchanged parts, so
-//! taking one is cheap.
-//!
-//! A *schedule* takes a snapshot at intervals, and keeps a number of its newest ones. When disks, memory or the list of
-//! snapshots are full, a new snapshot is refused.
+//! Taking and deleting snapshots of the tree. A snapshot is a clone of the state, so taking one is cheap. When disks,
+//! memory or the list of snapshots are full, a new snapshot is refused.
 //!
 //! Releases up to 0.11.0 deleted the oldest scheduled snapshots instead. Their entries must still replay, which is the
 //! only use of the code for such *early* deletions.
-//!
-//! Whether another snapshot fits into memory and on the disks takes long to compute. So the leader decides that before
-//! it proposes the command, and the command carries the result as its [`Verdict`].
 
 use crate::state::snapshots::{SnapshotRecord, Snapshots};
 use crate::state::{Entry, State};
@@ -19,14 +13,13 @@ use crate::{
 use keelfs_base::limits::{SCHEDULE_INTERVALS_NS, SCHEDULE_NAME_BYTES_MAX, SNAPSHOTS_MAX};
 use std::collections::BTreeSet;
 
-/// A schedule that has failed tries again after this time at the latest, in nanoseconds.
+/// A schedule that has failed tries again after this time at the latest.
 const RETRY_NS: u64 = 60_000_000_000;
 /// The refusal if the list of snapshots is full, or if the inodes of another snapshot could not be numbered.
 const TOO_MANY: Refusal = Refusal::NoSnapshot(Shortage::Count);
 
 impl State {
     pub(super) fn apply_snapshot_command(&mut self, entry: &Entry, command: &SnapshotCommand) -> Outcome {
-        // Only root manages snapshots.
         if entry.credentials.uid != 0 {
             return Err(Refusal::NotPermitted);
         }
@@ -58,7 +51,7 @@ impl State {
         self.snapshots.records().any(|record| record.name == *name)
     }
 
-    /// Take a snapshot with this name. `schedule` is the schedule that takes it, or `None` for a manual snapshot.
+    /// `schedule` is `None` for a manual snapshot.
     fn take_snapshot(
         &mut self,
         entry: &Entry,
@@ -73,11 +66,10 @@ impl State {
             return Err(Refusal::NameTaken);
         }
 
-        // A refusal must delete no snapshot. So all changes go to a clone, which replaces the original at the end.
+        // A refusal must delete no snapshot, so all changes go to a clone.
         let mut snapshots = self.snapshots.clone();
         self.make_room_for_snapshot(&mut snapshots, entry, schedule, verdict)?;
-        // An inode in a snapshot is addressed by one 64-bit number with two parts: a number that identifies the
-        // snapshot, and the inode's number in the live tree. Both must fit into their bits.
+        // The number of the snapshot and those of its inodes must fit into their bits.
         let number = free_number(&snapshots).ok_or(TOO_MANY)?;
         if self.next_ino > INODE_MASK {
             return Err(TOO_MANY);
@@ -91,7 +83,6 @@ impl State {
             index: entry.index,
             cluster: entry.now,
             clock: entry.clock,
-            // The number of extents copied between files so far, for the estimate of the snapshots' memory.
             shared_extents: snapshots.counters.shared_extents,
             hash: tree.tree_hash(),
         };
@@ -101,10 +92,6 @@ impl State {
         Ok(())
     }
 
-    /// Delete what must go before another snapshot is taken:
-    ///
-    /// 1. the oldest snapshots of its own schedule, so that with the new one, the schedule has as many as it keeps;
-    /// 2. in the entries of earlier releases, the snapshots that these deleted early.
     fn make_room_for_snapshot(
         &self,
         snapshots: &mut Snapshots<State>,
@@ -131,8 +118,7 @@ impl State {
         Ok(())
     }
 
-    /// The log indexes of the snapshots that an early deletion *spares*: the newest one of each schedule. `running` is
-    /// a schedule that is about to take a newer snapshot, so none of its present snapshots is spared.
+    /// The log indexes of the snapshots that an early deletion must leave.
     fn spared_snapshots(&self, running: Option<&Name>) -> BTreeSet<LogIndex> {
         if self.rules().spares_newest_snapshots() {
             self.snapshots.newest_of_schedules(running)
@@ -141,7 +127,6 @@ impl State {
         }
     }
 
-    /// Delete the scheduled snapshots up to the index `through`, except those in `spared`, and record the reason.
     fn delete_early(
         &self,
         snapshots: &mut Snapshots<State>,
@@ -157,9 +142,7 @@ impl State {
         }
     }
 
-    /// The tree for a new snapshot: the live tree without its orphans. A deleted file stays an orphan for some seconds,
-    /// until all mounts have reported that they do not use it. In a snapshot, it would keep its data although no name
-    /// leads to it.
+    /// The live tree without its orphans, which would keep their data in a snapshot although no name leads to them.
     fn tree_for_snapshot(&self) -> State {
         let mut tree = self.clone();
         if self.rules().snapshots_omit_orphans() {
@@ -170,14 +153,12 @@ impl State {
         tree
     }
 
-    /// Add or change the schedule `name`, which takes a snapshot every `every_ns`, and keeps the newest `keep`.
     fn set_schedule(&mut self, entry: &Entry, name: &Name, every_ns: u64, keep: u32) -> Result<(), Refusal> {
         let has_valid_name = is_snapshot_name(name) && name.as_bytes().len() <= SCHEDULE_NAME_BYTES_MAX;
         if !has_valid_name || !SCHEDULE_INTERVALS_NS.contains(&every_ns) || keep == 0 {
             return Err(Refusal::Invalid);
         }
 
-        // All schedules together must not keep more snapshots than the list can have.
         let schedules = &mut self.snapshots.schedules;
         let others = schedules.iter().filter(|(other, _)| *other != name);
         let kept_by_all = others.fold(keep, |sum, (_, other)| sum.saturating_add(other.keep));
@@ -192,13 +173,11 @@ impl State {
         Ok(())
     }
 
-    /// The schedules that a leader should run at this cluster time.
     pub fn due_schedules(&self, now: ClusterTime) -> Vec<Name> {
         let due = self.snapshots.schedules.iter().filter(|(_, schedule)| schedule.next <= now);
         due.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Take the snapshot `name` for a schedule that is due, and set the time of its next run.
     fn run_schedule(&mut self, entry: &Entry, schedule: &Name, name: &Name, verdict: Verdict) -> Result<(), Refusal> {
         // The schedule may have been removed, or have run, since the leader proposed this command.
         let Some(due) = self.snapshots.schedules.get(schedule).cloned() else { return Ok(()) };
@@ -225,20 +204,17 @@ impl State {
         Ok(())
     }
 
-    /// Whether the schedule has a snapshot, and users would see no difference between its newest one and a new one.
     fn is_unchanged_since_last_run(&self, schedule: &Name) -> bool {
         let last = self.snapshots.all().iter().rfind(|snapshot| snapshot.record.schedule.as_ref() == Some(schedule));
         last.is_some_and(|last| last.tree.visible_hash() == self.tree_for_snapshot().visible_hash())
     }
 
-    /// Delete the scheduled snapshots up to the index `through` because the disks are full, and record that in their
-    /// schedules.
     fn delete_for_full_disks(&mut self, entry: &Entry, through: LogIndex) {
         let spared = self.spared_snapshots(None);
         let mut after = self.snapshots.clone();
         self.delete_early(&mut after, entry, through, &spared, Shortage::Disks);
 
-        // `self` still has the deleted snapshots. Mark the schedule of each one as failed.
+        // `self` still has the deleted snapshots.
         let deleted =
             self.snapshots.records().filter(|record| record.index <= through && record.is_expendable(&spared));
         for name in deleted.filter_map(|record| record.schedule.as_ref()) {
@@ -251,15 +227,12 @@ impl State {
     }
 }
 
-/// When a schedule that has run in this entry is due again. A late run does not delay the following ones, and missed
-/// runs are not made up for: if an hourly run is 10 minutes late, or 2 hours and 10 minutes, the next one is due after
-/// 50 minutes.
+/// A late run does not delay the following ones, and missed runs are not made up for.
 fn next_regular_run(entry: &Entry, schedule: &Schedule) -> ClusterTime {
     let late_ns = entry.now.0.saturating_sub(schedule.next.0).checked_rem(schedule.every_ns).unwrap_or(0);
     entry.deadline_after(schedule.every_ns.saturating_sub(late_ns))
 }
 
-/// The first number from `next_number` on that no snapshot has. The numbers wrap around after [`NUMBER_MASK`].
 fn free_number(snapshots: &Snapshots<State>) -> Option<u32> {
     let first = snapshots.counters.next_number;
     let mut candidates = (0..=NUMBER_MASK).map(|distance| first.wrapping_add(distance) & NUMBER_MASK);

@@ -1,14 +1,13 @@
-//! Folders for temporary files: directories whose attribute `user.keelfs.default-ttl` has the form `1h unchanged` or
-//! `1h inside`.
+//! A *folder for temporary files*, or *folder*, is a directory whose `user.keelfs.default-ttl` has the form `1h
+//! unchanged` or `1h inside`.
 //!
-//! In this file, *folder* always means such a directory. Everything that is created below a folder gets a *folder
-//! deadline*, a time at which it is deleted, which [holds only inside](ExpirySetting::Inside) the folder. For example,
-//! a program writes `/tmp/upload`, and then renames the file to `/data/report`. If the program crashes first, the file
-//! expires after an hour. After the rename, it is permanent. [`new_names`](super::new_names) has the other direction.
+//! Everything that is created below a folder gets a *folder deadline*, which [holds only inside](ExpirySetting::Inside)
+//! the folder. For example, a program writes `/tmp/upload`, and then renames the file to `/data/report`. If the program
+//! crashes first, the file expires after an hour. After the rename, it is permanent. [`new_names`](super::new_names)
+//! has the other direction.
 //!
-//! If folders are nested, an inode belongs to the nearest one. A folder deadline *ends*, which means that it is removed
-//! and the inode becomes permanent, when the inode gets a name that does not belong to its folder, or when the
-//! directory stops being a folder.
+//! If folders are nested, an inode belongs to the nearest one. A folder deadline ends when the inode gets a name that
+//! does not belong to its folder, or when the directory stops being a folder.
 //!
 //! In the form `inside`, the hour counts from the creation of an inode, or its move into the folder. In the form
 //! `unchanged`, each command of a client that changes the inode renews its deadline. The expiry of a file changes its
@@ -16,8 +15,8 @@
 //! disappear.
 //!
 //! Decision: when a directory is moved out of a folder, the same log entry ends all folder deadlines below it. Cost:
-//! that entry visits all names below the directory. The alternative is to check where a file is only when its deadline
-//! is due. But then a snapshot or a backup could not tell from an inode alone whether it expires.
+//! that entry visits all names below the directory. If the place of a file were checked only at its deadline, a
+//! snapshot or a backup could not tell from an inode alone whether it expires.
 
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::inode::{Inode, InodeKind};
@@ -27,7 +26,7 @@ use itertools::Itertools;
 use keelfs_base::bugs::{self, Bug};
 
 impl State {
-    /// Set `user.keelfs.default-ttl`, in any form. A duration of zero clears it.
+    /// A duration of zero clears the setting.
     pub(super) fn set_default_ttl(&mut self, entry: &Entry, ino: Ino, ttl_ns: ExpirySetting<u64>) -> Outcome {
         let was_folder = self.directory(ino)?.is_temporary_folder();
         self.update_metadata(entry, ino, |inode| {
@@ -37,7 +36,6 @@ impl State {
         });
         if was_folder && !self.is_folder(ino) {
             self.end_folder_deadlines_below(entry, ino);
-            // The next incremental backup must save the inodes below without their deadlines.
             self.mark_moved(entry, ino);
         }
         Ok(Reply::Done)
@@ -47,7 +45,7 @@ impl State {
         self.derived.temporary_folders.contains(&ino)
     }
 
-    /// The folder to which the entries of this directory belong: the nearest one at or above the directory.
+    /// The nearest folder at or above this directory.
     pub(crate) fn folder_of(&self, directory: Ino) -> Option<Ino> {
         if self.derived.temporary_folders.is_empty() {
             return None;
@@ -66,24 +64,20 @@ impl State {
         matches!(folders.all_equal_value(), Ok(Some(_)))
     }
 
-    /// The `default-ttl` of the folder to which the entries of this directory belong.
     fn folder_ttl_ns(&self, directory: Ino) -> ExpirySetting<u64> {
         let folder = self.folder_of(directory).and_then(|folder| self.inodes.get(&folder));
         folder.map_or(ExpirySetting::Unset, Inode::default_ttl_ns)
     }
 
-    /// The inodes whose deadlines a command may renew. A command that sets a deadline, as a restore does, renews
-    /// nothing, so that the deadline stays exact.
+    /// A command that sets a deadline, as a restore does, renews nothing, so that the deadline stays exact.
     pub(super) fn renewable_by(&self, command: &Command) -> Vec<Ino> {
         let sets_deadline = matches!(command, Command::SetExpiry { .. } | Command::SetNamelessExpiry { .. });
         if sets_deadline || self.derived.temporary_folders.is_empty() { Vec::new() } else { self.uses(command) }
     }
 
-    /// Renew the deadline of an inode if this entry has changed the inode, and its folder has the form `unchanged`. A
-    /// renewal never shortens the deadline, even if the folder has a shorter duration by now.
+    /// A renewal never shortens the deadline, even if the folder has a shorter duration by now.
     pub(super) fn renew_if_changed(&mut self, entry: &Entry, ino: Ino) {
         let Some(inode) = self.inodes.get(&ino).filter(|inode| inode.change == entry.index) else { return };
-        // Every folder deadline is stored as `Inside`. Only the folder's setting tells which of the two forms applies.
         let ExpirySetting::Inside(deadline) = inode.rare.get().deadline else { return };
         // Of several names, only the first is consulted, because a link into another folder ends the deadline.
         let Some(parent) = self.derived.parent(ino) else { return };
@@ -96,21 +90,18 @@ impl State {
 
     /// Give an inode that is new in `parent` the deadline of the folder, unless the inode has a deadline already.
     pub(super) fn inherit_folder_deadline(&mut self, entry: &Entry, parent: Ino, ino: Ino) {
-        // `inside()` gives the duration of both forms, `inside` and `unchanged`.
         let Some(ttl_ns) = self.folder_ttl_ns(parent).inside() else { return };
         if self.inodes.get(&ino).is_some_and(|inode| inode.deadline().is_none()) {
             self.put_deadline(ino, ExpirySetting::Inside(entry.deadline_after(ttl_ns)));
         }
     }
 
-    /// Update the deadline of a file that is about to get a name in `parent`. The first name of a file counts as its
-    /// creation. A further name ends the deadline if the names would belong to different folders.
+    /// For a file that is about to get a name in `parent`. Its first name counts as its creation.
     pub(super) fn inherit_or_end_folder_deadline(&mut self, entry: &Entry, ino: Ino, parent: Ino) {
         let Some(inode) = self.inodes.get(&ino) else { return };
         let is_elsewhere = |other| self.is_folder_boundary(other, parent);
         if !inode.is_linked() {
-            // A file that has expired keeps its folder deadline (see `check_lockable`). A new deadline is inherited
-            // only by a file that has none, so the old one ends first.
+            // A file that has expired still has its old folder deadline (see `check_lockable`).
             self.end_folder_deadline(ino);
             self.inherit_folder_deadline(entry, parent, ino);
         } else if inode.expires_inside() && self.derived.parents(ino).any(is_elsewhere) {
@@ -118,16 +109,12 @@ impl State {
         }
     }
 
-    /// End the deadlines at and below an inode if its move from the directory `from` to `to` has taken it out of its
-    /// folder.
     pub(super) fn end_deadlines_if_moved_out(&mut self, entry: &Entry, ino: Ino, from: Ino, to: Ino) {
         if self.is_folder_boundary(from, to) && self.folder_of(from).is_some() {
             self.end_folder_deadlines_in_tree(entry, ino);
         }
     }
 
-    /// End the deadline that an inode has from its folder.
-    ///
     /// Decision: this does not count as a change of the inode, and leaves its ctime alone. No cache needs to be
     /// invalidated, because no client caches a remaining time. For incremental backups, see `mark_moved`.
     pub(super) fn end_folder_deadline(&mut self, ino: Ino) {
@@ -136,8 +123,7 @@ impl State {
         }
     }
 
-    /// End the deadlines that an inode and everything below it have from their folder. If the inode is itself a folder,
-    /// the files below it keep their deadlines.
+    /// If the inode is itself a folder, the files below it keep their deadlines.
     pub(super) fn end_folder_deadlines_in_tree(&mut self, entry: &Entry, ino: Ino) {
         self.end_folder_deadline(ino);
         // A deliberate bug, which the simulation must find: the files in a directory still expire after it has left.
@@ -146,8 +132,7 @@ impl State {
         }
     }
 
-    /// End the deadlines that everything below `top` has from its folder. The files in nested folders keep their
-    /// deadlines.
+    /// The files in nested folders keep their deadlines.
     pub(super) fn end_folder_deadlines_below(&mut self, entry: &Entry, top: Ino) {
         let mut unvisited = vec![top];
         while let Some(directory) = unvisited.pop() {
@@ -165,7 +150,7 @@ impl State {
         }
     }
 
-    /// Whether this is a temporary file with a lock. Such a file outlives its deadline until it is unlocked.
+    /// A temporary file with a lock outlives its deadline until it is unlocked.
     pub(super) fn waits_for_unlock(&self, ino: Ino) -> bool {
         self.inodes.get(&ino).is_some_and(Inode::expires_inside)
             && self.locks.held(ino).next().is_some()
@@ -173,8 +158,8 @@ impl State {
             && !bugs::is_enabled(Bug::LockedFileExpires)
     }
 
-    /// Refuse a new lock on a temporary file that has expired. A folder deadline normally ends with the file's last
-    /// name, but [`State::expire`] puts it back. So an orphan that has a folder deadline has expired.
+    /// Refuse a new lock on a temporary file that has expired: an orphan whose folder deadline [`State::expire`] has
+    /// put back.
     ///
     /// A program may have opened a lock file just before its expiry. Other programs then create a new file at that
     /// name, and lock that one. So a lock on the expired file would exclude none of them.
@@ -193,8 +178,8 @@ impl State {
         }
     }
 
-    /// Make the next incremental backup save all that is below this directory, by marking it as [moved](Inode::moved).
-    /// The end of a folder deadline is no change of the inode, so the backup would otherwise miss it.
+    /// The end of a folder deadline is no change of the inode, so an incremental backup would miss it without this
+    /// [mark](Inode::moved).
     fn mark_moved(&mut self, entry: &Entry, directory: Ino) {
         self.update_inode(directory, |inode| inode.mark_moved(entry.index));
     }

@@ -1,10 +1,5 @@
-//! Transactions: several changes of files that take effect together, or not at all.
-//!
-//! A transaction has *checks*, such as the version of a file, and *steps* that write, rename or remove files. If all
-//! checks hold, the steps run on a copy of the state, which replaces the state if all of them succeed.
-//!
-//! The client uploads the contents before the transaction (`Stage`), as *pieces*: files without a name that only its
-//! session holds. So a content can have any size, nobody else sees it, and it disappears with the session.
+//! Executes transactions. If all checks hold, the steps run on a copy of the state, which replaces the state if all of
+//! them succeed.
 //!
 //! Versions are log indexes, and obey two rules:
 //!
@@ -12,14 +7,12 @@
 //! * The version at a name never falls, so that a reader does not take a newer content for an older one.
 //!
 //! A transaction may change many files, but has only one log index. So one changed file gets that index, and each
-//! further file takes over the version of a piece, which is free because the transaction deletes its pieces:
+//! further file takes over the version of a piece, which is free because the transaction deletes its pieces. For
+//! example, the entries 50 and 51 stage two pieces, and the transaction at entry 55 writes two files, which get the
+//! versions 55 and 51.
 //!
-//! 1. The entries 50 and 51 stage two pieces, which get the versions 50 and 51.
-//! 2. The transaction at entry 55 writes two files. One file gets version 55, and the other gets 51.
-//!
-//! Now suppose that other clients have written the two files at the entries 52 and 53. The version of one file would
-//! fall from 52 to 51, so the transaction is refused as `Raced`. Its client stages further, empty pieces, only for
-//! their newer versions, and tries again.
+//! If other clients have written the two files at the entries 52 and 53, one version would fall, so the transaction is
+//! refused as `Raced`. Its client stages further, empty pieces, only for their newer versions, and tries again.
 
 use super::cas::PutTarget;
 use super::names::new_inode;
@@ -35,14 +28,13 @@ use keelfs_base::limits::{TRANSACTION_PIECES_MAX, TRANSACTION_STEPS_MAX};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Stands for the version of a free name, or of an inode that does not exist. No file has this version.
+/// The version of a free name, or of an inode that does not exist.
 const NO_VERSION: LogIndex = LogIndex(0);
 
 impl State {
-    /// Create a piece with the body of this entry as its content.
     pub(super) fn stage(&mut self, entry: &Entry, length: u32) -> Outcome {
         let no_permissions = 0;
-        // A new inode inherits from its directory. A piece has none, so a root with default attributes stands in.
+        // A piece has no directory to inherit from, so a root with default attributes stands in.
         let piece = Inode { nlink: 0, ..new_inode(entry, &root(), InodeKind::EMPTY_FILE, no_permissions) };
         let ino = self.allocate_inode(entry, piece);
         self.hold_new_orphan(entry.session, ino);
@@ -50,7 +42,6 @@ impl State {
         self.attributes_reply(ino)
     }
 
-    /// Execute a transaction. If a check or a step fails, the reply is `Aborted`, and nothing changes.
     pub(super) fn transact(&mut self, entry: &Entry, transaction: &Transaction) -> Outcome {
         let Transaction { checks, steps, .. } = transaction;
         if checks.len().max(steps.len()) > TRANSACTION_STEPS_MAX {
@@ -58,8 +49,7 @@ impl State {
         }
         let pieces = self.checked_pieces(entry, transaction.pieces())?;
 
-        // The position in an `Aborted` reply counts the checks, and then the steps. So both loops take their numbers
-        // from this one iterator.
+        // The position in `Aborted` counts the checks, and then the steps.
         let mut positions = 0..=u32::MAX;
         for (check, position) in checks.iter().zip(&mut positions) {
             if let Err(why) = self.evaluate(check) {
@@ -80,7 +70,7 @@ impl State {
             changed.extend(after.target_of(step));
         }
 
-        // So far all written files have the index of this entry. Give each a version of its own, and delete the pieces.
+        // So far all written files have the index of this entry.
         let available = pieces.iter().map(|piece| self.version_of(*piece)).chain([entry.index]).collect();
         let floors = self.versions_to_exceed(&after, steps, changed);
         after.assign_versions(entry, floors, available)?;
@@ -89,19 +79,17 @@ impl State {
         }
         *self = after;
 
-        // The reply has a version for each step: that of the file which the step leaves. A removal leaves none.
         let versions = steps.iter().map(|step| step.target().map_or(NO_VERSION, |at| self.version_at(at)));
         Ok(Reply::Committed { index: entry.index, versions: versions.collect() })
     }
 
     /// Check that the given inodes are different pieces of this session, and not too many.
     ///
-    /// A piece must be a file that this session has created, and that has never had a name under which another client
-    /// could write to it. Adding or removing a name changes the ctime, so the ctime must still equal the birth time.
+    /// A piece must never have had a name under which another client could write to it. Adding or removing a name
+    /// changes the ctime, so the ctime must still equal the birth time.
     ///
-    /// This check also confines a client whose certificate is limited to one directory. Pieces lie in no directory, so
-    /// the limit cannot be checked for them. Without this check, the client could read a deleted file from outside its
-    /// directory by passing that file as a piece.
+    /// Without this check, a client with a scoped certificate could also read a deleted file from outside its
+    /// directory, by passing that file as a piece.
     pub(super) fn checked_pieces(
         &self,
         entry: &Entry,
@@ -122,14 +110,12 @@ impl State {
         if pieces.len() <= TRANSACTION_PIECES_MAX { Ok(pieces) } else { Err(Refusal::Invalid) }
     }
 
-    /// Fails if the check does not hold.
     fn evaluate(&self, check: &Check) -> Result<(), Refusal> {
         match check {
             Check::Version { at, version } => {
                 let current = self.version_at(at);
                 if current == *version { Ok(()) } else { Err(Refusal::VersionMismatch { current }) }
             }
-            // The exclusive lock with this fencing token must still be held on the file.
             Check::Token { at, token } => {
                 let is_held = self.ino_at(at).is_some_and(|ino| self.locks.is_held(ino, *token));
                 if is_held { Ok(()) } else { Err(Refusal::LockConflict) }
@@ -149,7 +135,6 @@ impl State {
         }
     }
 
-    /// Put a new, ephemeral file with the contents of these pieces at a name.
     fn write_ephemeral(&mut self, entry: &Entry, at: &Location, pieces: &[Ino], mode: u32) -> Outcome {
         // The end of the session removes all names of an ephemeral file. A file that exists at this name may have hard
         // links, which must stay. So the name gets a new file.
@@ -158,12 +143,11 @@ impl State {
         }
         self.write_pieces(entry, at, pieces, mode)?;
         let ino = self.ino_at(at).ok_or(Refusal::NoSuchName)?;
-        // The file ends with the session, so it does not keep a deadline that it has inherited from its directory.
+        // The file ends with the session, so it does not keep an inherited deadline.
         self.change_deadline(entry, ino, ExpiryChange::Clear);
         self.set_ephemeral(entry, ino, true)
     }
 
-    /// Create or overwrite the file at a name, with the contents of these pieces.
     fn write_pieces(&mut self, entry: &Entry, at: &Location, pieces: &[Ino], mode: u32) -> Outcome {
         let length = self.length_of_pieces(pieces);
         let target = PutTarget {
@@ -176,7 +160,6 @@ impl State {
         };
         let ino = self.file_to_put(entry, target, length)?;
         self.replace_with_pieces(entry, ino, pieces);
-        // This event tells watchers that the content is complete.
         self.record_event(EventKind::Close, ino);
         Ok(Reply::Done)
     }
@@ -186,7 +169,6 @@ impl State {
         extents.map(|(_, extent)| u64::from(extent.length)).fold(0, u64::saturating_add)
     }
 
-    /// Replace the whole content of a file by the contents of these pieces, one after the other.
     pub(super) fn replace_with_pieces(&mut self, entry: &Entry, ino: Ino, pieces: &[Ino]) {
         let extents: Vec<_> =
             pieces.iter().flat_map(|piece| self.extents_of(*piece)).map(|(_, extent)| extent).collect();
@@ -204,15 +186,13 @@ impl State {
     /// The inodes that need a new version, each with its *floor*: the version that the new one must exceed. `self` is
     /// the state before the steps, and `changed` are the inodes that the steps have written or renamed.
     fn versions_to_exceed(&self, after: &State, steps: &[Step], changed: Vec<Ino>) -> BTreeMap<Ino, LogIndex> {
-        // A step that changes an inode's version sets it to the index of this entry, for now. Such an inode must exceed
-        // its own version before the transaction.
+        // For now, each changed inode has the index of this entry as its version.
         let entry_index = after.applied;
         let has_new_version = |ino: &Ino| after.version_of(*ino) == entry_index;
         let mut floors: BTreeMap<_, _> =
             changed.into_iter().filter(has_new_version).map(|ino| (ino, self.version_of(ino))).collect();
 
-        // An inode that has taken the name of another inode must exceed the version of that inode, and also its own
-        // version before the transaction.
+        // An inode that has taken the name of another inode must also exceed the version of that inode.
         for at in steps.iter().filter_map(Step::target) {
             if let Some(replaced) = self.ino_at(at)
                 && let Some(successor) = after.ino_at(at)
@@ -225,9 +205,8 @@ impl State {
         floors
     }
 
-    /// Give each inode a version above its floor. The file with the highest floor gets the highest available version,
-    /// and so on. Fails with `Raced` if the available versions are too few or too old. Inodes that are no regular files
-    /// need no unique version, and all get the index of this entry.
+    /// Give each inode a version above its floor, or fail with `Raced`. Inodes that are no regular files need no unique
+    /// version.
     fn assign_versions(
         &mut self,
         entry: &Entry,
@@ -241,7 +220,6 @@ impl State {
             let version = candidate.filter(|version| *version > floor).ok_or(Refusal::Raced)?;
             self.update_inode(ino, |inode| inode.version = version);
         }
-        // The steps have recorded their events for watchers before the versions were final.
         self.update_recorded_versions();
         Ok(())
     }
@@ -250,7 +228,6 @@ impl State {
         self.dentry(at.parent, &at.name).map(|dentry| dentry.ino)
     }
 
-    /// The inode at the name that this step writes or renames to.
     fn target_of(&self, step: &Step) -> Option<Ino> {
         self.ino_at(step.target()?)
     }

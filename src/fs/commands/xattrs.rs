@@ -1,17 +1,11 @@
-//! The extended attributes that the state stores, as `setxattr(2)` and `removexattr(2)` change them.
-//!
-//! These commands refuse two kinds of names. The attributes `user.keelfs.*` are *virtual*: they are computed, and never
-//! stored (see `queries/virtuals.rs`). Access control lists are stored with the other attributes, but are set by a
-//! command of their own (see `acl`).
-//!
-//! Each inode counts the total length of its attributes' names and values (`xattr_bytes`), which is limited.
+//! The extended attributes that the state stores. These commands refuse virtual attributes, and access control lists,
+//! which have a command of their own.
 
 use crate::state::{Entry, State};
 use crate::{AclKind, Ino, Outcome, Refusal, Reply, XattrMode, syntax};
 use bytes::Bytes;
 use keelfs_base::limits::{XATTR_LIST_BYTES_MAX, XATTR_NAME_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX};
 
-/// The attribute that holds the file capabilities of a program.
 pub const CAPABILITIES: &[u8] = b"security.capability";
 
 impl State {
@@ -36,7 +30,6 @@ impl State {
         }
         self.check_xattr_space(ino, name, Some(value))?;
         self.put_xattr(ino, name, Some(value));
-        // Only update the ctime and the index of the inode's last change.
         self.update_metadata(entry, ino, |_| {});
         Ok(Reply::Done)
     }
@@ -52,7 +45,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Check that the inode stays within its limits if the attribute gets this value. `None` stands for its removal.
+    /// A `value` of `None` stands for the removal of the attribute.
     pub(super) fn check_xattr_space(&self, ino: Ino, name: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
         let total_after = self.xattr_bytes_after(ino, name, value) as usize;
         if total_after > XATTRS_BYTES_MAX {
@@ -66,12 +59,10 @@ impl State {
         Ok(())
     }
 
-    /// Whether the list of names, with this new one, is short enough for `listxattr(2)`. With a longer list that call
-    /// would fail, and programs that copy the file would copy none of its attributes. `total_after` is the length of
-    /// all names and values, including those of the new attribute.
+    /// If the list of names were too long for `listxattr(2)`, programs that copy the file would copy none of its
+    /// attributes. `total_after` is the length of all names and values, including the new attribute.
     fn list_fits(&self, ino: Ino, new_name: &[u8], total_after: usize) -> bool {
-        // The list consists of the names, each followed by a NUL. No name is empty, so the list is at most twice as
-        // long as `total_after`. For most inodes, that bound is enough, and the names need not be visited.
+        // Each name is followed by a NUL, and none is empty, so the list is at most twice as long as `total_after`.
         if total_after.saturating_mul(2) <= XATTR_LIST_BYTES_MAX {
             return true;
         }
@@ -92,22 +83,19 @@ impl State {
         self.update_inode(ino, |inode| inode.xattr_bytes = total);
     }
 
-    /// Length of all attributes of an inode after this one is set to this value.
     fn xattr_bytes_after(&self, ino: Ino, name: &[u8], value: Option<&[u8]>) -> u32 {
         let now = self.inodes.get(&ino).map_or(0, |inode| inode.xattr_bytes);
         let freed = self.xattrs.get(&(ino, Bytes::copy_from_slice(name))).map_or(0, |old| item_bytes(name, old));
         now.saturating_sub(freed).saturating_add(value.map_or(0, |value| item_bytes(name, value)))
     }
 
-    /// Remove the file capabilities. As on Linux, each change of the content or the owner does so, even if root makes
-    /// it (capabilities(7)).
+    /// As on Linux, each change of the content or the owner does this, even if root makes it (capabilities(7)).
     pub(super) fn drop_capabilities(&mut self, ino: Ino) {
         if self.xattrs.contains(&(ino, Bytes::from_static(CAPABILITIES))) {
             self.put_xattr(ino, CAPABILITIES, None);
         }
     }
 
-    /// The stored attributes of an inode, by name.
     pub(crate) fn xattrs_of(&self, ino: Ino) -> impl Iterator<Item = (&Bytes, &Bytes)> + '_ {
         let next = Ino(ino.0.saturating_add(1));
         self.xattrs.range((ino, Bytes::new())..(next, Bytes::new())).map(|((_, name), value)| (name, value))
@@ -126,7 +114,6 @@ pub(crate) fn item_bytes(name: &[u8], value: &[u8]) -> u32 {
     u32::try_from(name.len().saturating_add(value.len())).unwrap_or(u32::MAX)
 }
 
-/// Refuse a malformed name, and the name of a virtual attribute or of an access control list.
 fn check_name(name: &Bytes) -> Result<(), Refusal> {
     let is_well_formed = !name.is_empty() && name.len() <= XATTR_NAME_BYTES_MAX && !name.contains(&0);
     let is_reserved = syntax::virtual_name(name).is_some() || AclKind::named(name).is_some();

@@ -2,21 +2,15 @@
 //!
 //! The kernel normally checks that itself. But it may use attributes that another mount has changed since, so a mount
 //! sometimes repeats the check with the current ones.
-//!
-//! The first class to which the user belongs decides: the owner, a named user, the groups, or the others. For example,
-//! a list gives a named user only read permission. That user may not write, even if one of the user's groups may. The
-//! *mask* of a list further limits the permissions of named users and of all groups.
 
 use super::list::{Acl, Named};
 use crate::Attributes;
 
 impl Attributes {
-    /// Whether a user has the permissions `wanted` (4 read, 2 write, 1 execute) on this inode, by the access check
-    /// algorithm of acl(5). `list` is the inode's encoded access list, if it has one. `is_in_group` tells whether the
-    /// user is in a group.
+    /// Whether a user has the permissions `wanted` (4 read, 2 write, 1 execute), by the access check algorithm of
+    /// acl(5). `list` is the inode's encoded access list.
     pub fn grants(&self, list: Option<&[u8]>, uid: u32, is_in_group: impl Fn(u32) -> bool, wanted: u32) -> bool {
-        // The mode has three bits each for the owner (`>> 6`), the group (`>> 3`) and the others. `wanted` has only the
-        // lowest three bits, so `has` ignores all higher ones.
+        // `wanted` has only the lowest three bits, so `has` ignores all higher ones.
         let has = |bits: u32| bits & wanted == wanted;
         if uid == self.uid {
             return has(self.mode >> 6);
@@ -25,8 +19,7 @@ impl Attributes {
         let group_bits_allow = has(self.mode >> 3);
         let others_allow = has(self.mode);
 
-        // The mode alone decides if there is no list, or if the list's mask is empty, because Linux ignores such a
-        // list. Parsing does not fail, because the state stores only valid lists.
+        // Linux ignores a list whose mask is empty. Parsing does not fail, because the state stores only valid lists.
         let has_group_bits = self.mode & 0o070 != 0;
         let Some(acl) = list.filter(|_| has_group_bits).and_then(|list| Acl::parse(list).ok()) else {
             return if is_in_group(self.gid) { group_bits_allow } else { others_allow };

@@ -1,11 +1,5 @@
 //! One POSIX access control list, and its encoding.
 //!
-//! A mode has permissions for the owner, the owning group and the others. A list can add entries for further users and
-//! groups, which are called *named* because the entries have their ids. The list then also has a *mask*, an upper limit
-//! of the permissions of named users and of all groups. The group bits of the mode show the mask, if there is one. For
-//! example, the list `user::rw-, user:1000:rw-, group::---, mask::r--, other::---` lets user 1000 only read, and has
-//! the mode 0640.
-//!
 //! A list is an extended attribute with the name and the format that Linux uses (`linux/posix_acl_xattr.h`). All
 //! numbers are little-endian:
 //!
@@ -15,8 +9,7 @@
 //! tags  = 1 owner, 2 named user, 4 owning group, 8 named group, 16 mask, 32 others; in this order
 //! ```
 //!
-//! A list without mask and named entries is *minimal*: it says no more than a mode. If an inode's own list (its *access
-//! list*) is minimal, only the mode is stored.
+//! A list without mask and named entries is *minimal*: it says no more than a mode.
 
 use crate::Refusal;
 use bytes::Bytes;
@@ -36,7 +29,6 @@ const NO_ID: u32 = u32::MAX;
 const HEADER_BYTES: usize = 4;
 const ENTRY_BYTES: usize = 8;
 
-/// Permission bits of a mode: owner, group and others.
 pub(crate) const PERMISSIONS: u32 = 0o777;
 /// The bits for read, write and execute of one class of users, or of one entry.
 const CLASS: u16 = 0o7;
@@ -53,8 +45,7 @@ pub(crate) struct Acl {
     others: u16,
 }
 
-/// Permissions of a named user or group. A list may name the same user twice, and the kernel then uses the first of
-/// these entries. So entries keep the order in which they were set.
+/// A list may name the same user twice, and the kernel then uses the first entry. So entries keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Named {
     pub(super) id: u32,
@@ -69,8 +60,8 @@ struct AclEntry {
 }
 
 impl Acl {
-    /// Decode a list in the format of Linux. Fails with `Invalid` if the list is invalid by acl(5), and with
-    /// `XattrTooLarge` if the list is larger than the one page that the kernel requests when it reads a list.
+    /// Fails with `Invalid` if the list is invalid by acl(5), and with `XattrTooLarge` if it exceeds the one page that
+    /// the kernel requests when it reads a list.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Acl, Refusal> {
         if bytes.len() > ACL_BYTES_MAX {
             return Err(Refusal::XattrTooLarge);
@@ -78,7 +69,6 @@ impl Acl {
         AclParser::new(bytes).and_then(AclParser::list).ok_or(Refusal::Invalid)
     }
 
-    /// The list in the format of Linux.
     pub(crate) fn bytes(&self) -> Bytes {
         let mut bytes = VERSION.to_le_bytes().to_vec();
         let mut put = |tag: u16, permissions: u16, id: u32| {
@@ -107,12 +97,12 @@ impl Acl {
         u32::from(self.owner) << 6 | u32::from(group_class) << 3 | u32::from(self.others)
     }
 
-    /// Whether the list is equivalent to a mode. Named entries require a mask, so a list without a mask has none.
+    /// Named entries require a mask, so a list without a mask has none.
     pub(crate) fn is_minimal(&self) -> bool {
         self.mask.is_none()
     }
 
-    /// The list after a `chmod`. The group bits set the mask, if there is one.
+    /// The list after a `chmod`.
     pub(super) fn with_mode(mut self, mode: u32) -> Acl {
         let class = |shift: u32| (mode >> shift) as u16 & CLASS;
         self.owner = class(6);
@@ -125,7 +115,6 @@ impl Acl {
     }
 }
 
-/// Reads the entries of an encoded list, in order.
 struct AclParser<'a> {
     unread: &'a [u8],
 }

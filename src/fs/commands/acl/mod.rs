@@ -2,10 +2,6 @@
 //!
 //! An inode may have an *access list*, which says who may use the inode. A directory may also have a *default list*,
 //! which new inodes in the directory inherit. The kernel of each machine reads the lists and checks access.
-//!
-//! * [`list`] decodes and encodes a list.
-//! * [`stored`] stores the lists, lets new inodes inherit them, and keeps them consistent with the mode.
-//! * [`access`] tells whether a list grants a user some permissions.
 
 mod access;
 mod list;

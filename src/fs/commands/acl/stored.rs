@@ -1,12 +1,4 @@
 //! Storing access control lists as extended attributes, and keeping them consistent with the mode.
-//!
-//! The *access list* of an inode says who may use the inode. Three items of the list mirror the permission bits of the
-//! mode: the owner, the *mask* (which limits named users and all groups), and the others. So a change of the list also
-//! changes the mode, and the other way round. For example, `chmod g-w` removes the write permission from the mask.
-//! [`Acl::mode`] gives the permission bits that a list mirrors. A *minimal* list has no mask and names nobody, so it
-//! says no more than the mode. A minimal access list is not stored.
-//!
-//! A directory may also have a *default list*, which new inodes in the directory inherit.
 
 use super::list::{Acl, PERMISSIONS};
 use crate::state::inode::{Inode, InodeKind, SETGID};
@@ -22,7 +14,7 @@ pub(crate) struct Inherited {
 }
 
 impl State {
-    /// The list of an inode, if it has one. Only valid lists are stored, so parsing does not fail.
+    /// Only valid lists are stored, so parsing does not fail.
     pub(crate) fn acl(&self, ino: Ino, kind: AclKind) -> Option<Acl> {
         let stored = self.xattrs.get(&(ino, Bytes::from_static(kind.name())))?;
         Acl::parse(stored).ok()
@@ -45,7 +37,6 @@ impl State {
         Inherited { mode: limited_mode, access, default: is_directory.then_some(default) }
     }
 
-    /// Store the lists of a new inode.
     pub(crate) fn put_inherited_acls(&mut self, ino: Ino, inherited: &Inherited) {
         let Inherited { access, default, .. } = inherited;
         for (kind, acl) in [(AclKind::Access, access), (AclKind::Default, default)] {
@@ -55,7 +46,6 @@ impl State {
         }
     }
 
-    /// Update the access list after a change of the mode.
     pub(crate) fn apply_mode_to_acl(&mut self, ino: Ino) {
         let Some(mode) = self.inodes.get(&ino).map(|inode| inode.mode) else { return };
         if let Some(acl) = self.acl(ino, AclKind::Access) {
@@ -63,10 +53,10 @@ impl State {
         }
     }
 
-    /// Set a list, or remove it if `value` is `None`. Removing a list that does not exist succeeds.
+    /// Set a list, or remove it if `value` is `None`.
     ///
     /// As in Linux, setting an access list clears the setgid bit, unless the calling program is in the inode's group or
-    /// is privileged. Only the client knows the groups of the program, so the client decides, and sends `keep_setgid`.
+    /// is privileged. Only the client knows the groups of the program, so the client sends `keep_setgid`.
     pub(crate) fn set_acl(
         &mut self,
         entry: &Entry,
@@ -101,7 +91,6 @@ impl State {
     }
 }
 
-/// Update the mode after a change of the access list.
 fn apply_acl_to_mode(inode: &mut Inode, acl: &Acl, keep_setgid: bool) {
     inode.mode = (inode.mode & !PERMISSIONS) | acl.mode();
     if !keep_setgid {

@@ -1,7 +1,5 @@
-//! Executing a command of a session: which method each command calls, and what follows every success.
-//!
-//! For example, `Unlink` calls [`State::unlink`]. The caller has already decided that the command is to be executed, so
-//! nothing here detects a repeated request.
+//! Executing a command of a session: which method each command calls, and what follows every success. Nothing here
+//! detects a repeated request.
 
 use crate::commands::cas::PutTarget;
 use crate::commands::names::RequestedMode;
@@ -12,13 +10,6 @@ use crate::state::{Entry, State};
 use crate::{Command, Outcome, Refusal, Reply};
 
 impl State {
-    /// Execute a command. Two steps follow if it succeeds:
-    ///
-    /// * Some temporary files expire a fixed time after their last change, because their folder has a setting such as
-    ///   `1h unchanged`. Each such file that the command has changed gets a later deadline.
-    /// * For some kinds of command, the event for `keelfs watch` follows from the kind alone: `SetXattr` always means a
-    ///   change of attributes. Such an *implied* event is recorded here. The methods of the other commands record their
-    ///   events themselves.
     pub(crate) fn execute(&mut self, entry: &Entry, command: &Command) -> Outcome {
         // The inodes are looked up first, because the command may change the names by which they are found.
         let renewable = self.renewable_by(command);
@@ -40,7 +31,7 @@ impl State {
             | Command::Recall(_)
             | Command::Rewrite(_)
             | Command::Node(_) => Err(Refusal::Invalid),
-            // `Queued` comes from a mount with write-behind, and `apply_in_session` handles it without this function.
+            // `apply_in_session` handles this command itself.
             Command::Queued(_) => Err(Refusal::Invalid),
             Command::KeepAlive { closed } => self.keep_alive(entry, closed),
             Command::CloseSession => self.close_session(entry),
@@ -111,9 +102,8 @@ impl State {
             Command::ReportLoss { session, changes } => self.report_loss(entry, *session, *changes),
             Command::RegisterMount(profile) => self.register_mount(entry, profile),
             Command::ReportPrograms { fenced, restarted } => self.report_programs(entry, fenced, restarted),
-            // A barrier makes the leader refuse the commands that were sent before it. The state does not change.
+            // Only the leader acts on a barrier.
             Command::Barrier => Ok(Reply::Done),
-            // The snapshot commands that the leader proposes are only valid outside sessions.
             Command::Snapshot(_) if command.is_for_nodes() => Err(Refusal::Invalid),
             Command::Snapshot(command) => self.apply_snapshot_command(entry, command),
             Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. } => {

@@ -1,15 +1,7 @@
 //! Creating an inode: a file, a directory, a symlink or a special file.
 //!
-//! A new inode takes its owner from the caller, and inherits from its directory: the access control lists, a *deadline*
-//! at which the inode expires if the directory has a `default-ttl`, and the group if the directory has the setgid bit.
-//! For example, `mkdir` in a directory with that bit gives the new directory the same group, and the setgid bit too.
-//!
 //! Creation has three layers, because some commands have made their own checks, or add the name in another way:
-//!
-//! 1. [`State::make`] is the whole command: it checks, and calls `create`.
-//! 2. [`State::create`] calls `create_inode`, and adds the name. It also applies the deadline of a *folder for
-//!    temporary files*: a directory that makes new files expire at any depth below it.
-//! 3. [`State::create_inode`] builds the inode by [`new_inode`], and stores it by [`State::allocate_inode`].
+//! [`State::make`], [`State::create`] and [`State::create_inode`].
 
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
@@ -19,10 +11,8 @@ use crate::{ClusterTime, EventKind, Ino, Name, NewNode, Outcome, Refusal};
 use bytes::Bytes;
 use keelfs_base::limits::SYMLINK_BYTES_MAX;
 
-/// Permission bits of every symlink.
 const SYMLINK_MODE: u32 = 0o777;
 
-/// The permissions that a command requests for a new inode.
 #[derive(Clone, Copy)]
 pub(crate) struct RequestedMode {
     pub mode: u32,
@@ -35,7 +25,6 @@ impl RequestedMode {
 }
 
 impl State {
-    /// Create a file, a directory, a symlink or a special file at a free name.
     pub(crate) fn make(
         &mut self,
         entry: &Entry,
@@ -72,8 +61,7 @@ impl State {
         ino
     }
 
-    /// Create an inode that inherits from `parent`, whose inode is `directory`. The link count of the new inode already
-    /// includes a name, which the caller must add.
+    /// The link count of the new inode already includes a name, which the caller must add.
     pub(crate) fn create_inode(
         &mut self,
         entry: &Entry,
@@ -89,9 +77,6 @@ impl State {
     }
 
     /// Store a new inode under the next free number, or under `entry.made` if that is set.
-    ///
-    /// A mount with write-behind must know the number before the cluster executes the command. So the mount takes a
-    /// number from a range that was reserved for it, and sends that number along as `made`.
     pub(crate) fn allocate_inode(&mut self, entry: &Entry, inode: Inode) -> Ino {
         let ino = entry.made.unwrap_or(Ino(self.next_ino));
         // A reserved number may be far below `next_ino`, which must never fall.
@@ -100,8 +85,7 @@ impl State {
         ino
     }
 
-    /// Create a file without a name, for `O_TMPFILE`. It is an orphan that only the session of this entry may have
-    /// open.
+    /// For `O_TMPFILE`. The session of this entry is the only keeper of the file.
     pub(crate) fn make_nameless(&mut self, entry: &Entry, parent: Ino, requested: RequestedMode) -> Outcome {
         let directory = self.linked_directory(parent)?.clone();
         let ino = self.create_inode(entry, parent, &directory, InodeKind::EMPTY_FILE, requested);
@@ -111,8 +95,7 @@ impl State {
     }
 }
 
-/// A new inode that inherits from a directory. Its link count includes one name, which the caller adds. A new directory
-/// has a second link, its own `.`.
+/// The link count of the new inode includes one name, which the caller adds.
 pub(crate) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode: u32) -> Inode {
     let inherits_group = directory.mode & SETGID != 0;
     let is_directory = matches!(kind, InodeKind::Directory { .. });
@@ -139,10 +122,7 @@ pub(crate) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode:
     }
 }
 
-/// The deadline that a new inode gets from a `default-ttl` of its directory such as `1h own`.
-///
-/// The other forms, `1h inside` and `1h unchanged`, give no deadline here. They make the directory a folder for
-/// temporary files, and apply at any depth below it, so the inode's own directory does not suffice to find them.
+/// The deadline from a `default-ttl` such as `1h own`. The other forms apply at any depth, so
 /// [`State::inherit_folder_deadline`] applies them afterwards.
 fn inherited_deadline(entry: &Entry, directory: &Inode) -> ExpirySetting<ClusterTime> {
     match directory.default_ttl_ns() {

@@ -1,13 +1,7 @@
-//! Adding, removing and finding the dentries of a directory. A dentry maps a directory and a name to an inode.
+//! Adding, removing and finding the dentries of a directory.
 //!
-//! The changes here cannot fail, because the calling command has made all checks. Each updates the directory: its count
-//! of dentries (`entries`) and its link count. The parameter `entry` is no dentry, but the log entry that is being
-//! applied; its `mark_content` gives the directory a new version and new times.
-//!
-//! The caller updates the inode that gets or loses the name. For example, `unlink` calls [`State::remove_name`], and
-//! then lowers the link count of the file.
-//!
-//! Each dentry has a *cookie*, its position in listings. A new name gets the next cookie of its directory.
+//! The changes here cannot fail, because the calling command has made all checks. Each updates the directory. The
+//! caller updates the inode that gets or loses the name.
 
 use crate::state::inode::InodeKind;
 use crate::state::records::Dentry;
@@ -16,7 +10,6 @@ use crate::{Ino, Name};
 use keelfs_base::limits::PATH_BYTES_MAX;
 
 impl State {
-    /// Add a free name for an existing inode. The caller updates that inode.
     pub(crate) fn add_name(&mut self, entry: &Entry, parent: Ino, name: &Name, ino: Ino) {
         let links = self.dotdot_links(ino);
         let mut cookie = 0;
@@ -32,7 +25,6 @@ impl State {
         self.put_dentry(parent, name, Dentry { ino, cookie });
     }
 
-    /// Remove a name. The caller updates the inode that had the name.
     pub(crate) fn remove_name(&mut self, entry: &Entry, parent: Ino, name: &Name) {
         let Some(dentry) = self.dentry(parent, name) else { return };
         let links = self.dotdot_links(dentry.ino);
@@ -46,7 +38,7 @@ impl State {
         });
     }
 
-    /// Make an existing name refer to another inode. The name keeps its cookie, and so its position in listings.
+    /// Make an existing name refer to another inode. The name keeps its cookie.
     pub(crate) fn replace_dentry(&mut self, entry: &Entry, parent: Ino, name: &Name, ino: Ino) {
         let Some(old) = self.dentry(parent, name) else { return };
         let removed = self.dotdot_links(old.ino);
@@ -58,14 +50,13 @@ impl State {
         });
     }
 
-    /// How much a child adds to the link count of its directory: the `..` of a subdirectory is a link to its parent.
+    /// How much a child adds to the link count of its directory.
     fn dotdot_links(&self, child: Ino) -> u32 {
         u32::from(self.is_directory(child))
     }
 
     /// All names of an inode, with their directories, in the order of the directories' numbers.
     pub(crate) fn links_of(&self, ino: Ino) -> impl Iterator<Item = (Ino, Name)> + '_ {
-        // `all_links` gives the directory and the cookie of each name, and `cookies` maps these two to the name.
         self.derived.all_links(ino).filter_map(|(parent, cookie)| {
             let name = self.derived.cookies.get(&(parent, cookie))?;
             Some((parent, name.clone()))

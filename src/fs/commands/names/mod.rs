@@ -30,11 +30,10 @@ use crate::{EventKind, Ino, Name, Outcome, Refusal, Reply};
 use keelfs_base::bugs::{self, Bug};
 
 impl State {
-    /// Give a further name to a file that still has a name.
     pub(crate) fn link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
         let inode = self.inode(ino)?;
-        // A directory passes this check even if it has no name, so that `check_link` refuses all directories with the
-        // same error, `NotPermitted`.
+        // A directory passes even without a name, so that all directories are refused with the same error,
+        // `NotPermitted`.
         if !inode.is_linked() && !inode.is_directory() {
             return Err(Refusal::NoSuchName);
         }
@@ -63,18 +62,11 @@ impl State {
         if self.dentry(parent, name).is_some() { Err(Refusal::NameTaken) } else { Ok(()) }
     }
 
-    /// Give a file this name, after the caller has checked it.
+    /// The caller has made all checks.
     pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
-        // If the file is an orphan, it stops being one.
         self.remove_keepers(ino);
         // The next two calls must see whether the file had a name so far, so they come before `add_name`.
-        //
-        // In a folder for temporary files, a file gets the folder's deadline with its first name. It loses that
-        // deadline when it gets a further name elsewhere.
         self.inherit_or_end_folder_deadline(entry, ino, parent);
-        // `keelfs update --rename` writes a nameless file, the *draft*, links it, and renames it over the old file.
-        // From its link to its rename, a draft is removed if its session ends, so that a failed client leaves nothing
-        // behind.
         self.begin_draft(entry, ino, name);
 
         self.add_name(entry, parent, name, ino);
@@ -131,27 +123,23 @@ impl State {
         Ok((ino, self.inode(ino)?))
     }
 
-    /// Update an inode after one of its names was removed from `parent`. A directory has only one name.
+    /// Update an inode after one of its names was removed from `parent`.
     pub(crate) fn drop_link(&mut self, entry: &Entry, parent: Ino, ino: Ino) {
         self.update_metadata(entry, ino, |inode| {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         });
-        // If that was the last name, the inode has left any folder for temporary files, and loses the deadline that it
-        // had from the folder. Only `expire` puts that deadline back afterwards, so that the orphan cannot be locked.
+        // Without a name, the inode has left any folder for temporary files.
         if self.linked_inode(ino).is_err() {
             self.end_folder_deadline(ino);
         }
         self.orphan_if_unlinked(parent, ino);
     }
 
-    /// Remove all names of an inode.
     pub(crate) fn remove_all_names(&mut self, entry: &Entry, ino: Ino) {
         let links: Vec<_> = self.links_of(ino).collect();
         self.record_removals(&links, ino);
 
-        // For quotas, each directory has a *total* of the names and bytes below it. `remove_name` would update the
-        // totals by one walk to the root for each name. To save these walks, subtract the inode's share (`weight`) for
-        // all names at once, and then remove the names without updating the totals.
+        // To save one walk to the root for each name, the totals are updated for all names at once.
         if self.has_quotas() {
             self.derived.recount_names(&self.derived.directories_above(ino), self.weight(ino), Total::ZERO);
         }

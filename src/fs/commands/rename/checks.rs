@@ -1,10 +1,4 @@
 //! The reasons to refuse a rename. Nothing here changes the state.
-//!
-//! For example, `/a` cannot be moved to `/a/b/c`, and a file cannot replace a directory.
-//!
-//! The inode at the old name (`from`) is `source`, and has the number `moved`. The inode at the new name (`to`), if
-//! any, is `target`, and has the number `replaced`. A [`RenameMode`] is a flag of `renameat2(2)`: `Exchange` swaps the
-//! two inodes, and `Whiteout` is like `Replace`, but leaves a marker for overlayfs at the old name.
 
 use super::request::Move;
 use crate::commands::new_names::Arrival;
@@ -12,7 +6,7 @@ use crate::state::State;
 use crate::state::inode::Inode;
 use crate::{Ino, LogIndex, Refusal, RenameMode};
 
-/// The version that a conditional rename expects if the new name must be free. See `check_replace_if`.
+/// The version that a conditional rename expects if the new name must be free.
 const NO_FILE: LogIndex = LogIndex(0);
 
 impl State {
@@ -52,22 +46,18 @@ impl State {
         Ok(entering_folders)
     }
 
-    /// Whether `ancestor` is this directory or one above it.
     pub(crate) fn is_ancestor_or_self(&self, ancestor: Ino, directory: Ino) -> bool {
         self.derived.upwards(directory).any(|at| at == ancestor)
     }
 }
 
 impl RenameMode {
-    /// Whether an existing target is replaced.
     pub(super) fn replaces(self) -> bool {
         matches!(self, RenameMode::Replace | RenameMode::Whiteout)
     }
 }
 
-/// The refusal if the new name no longer has the inode that the client saw there. `replaced` is the inode at that name
-/// now. The refusal is normally `Raced`, which tells the client to look again, and retry. But an exchange needs an
-/// inode at the new name, so it fails with `NoSuchName` if that name is free.
+/// The refusal if the new name no longer has the inode that the client saw there.
 pub(super) fn target_changed(mode: RenameMode, replaced: Option<Ino>) -> Refusal {
     match replaced {
         None if mode == RenameMode::Exchange => Refusal::NoSuchName,
@@ -75,7 +65,6 @@ pub(super) fn target_changed(mode: RenameMode, replaced: Option<Ino>) -> Refusal
     }
 }
 
-/// Check that the mode and the types of the inodes allow `source` to take the name of `target`.
 pub(super) fn check_target(mode: RenameMode, source: &Inode, target: Option<&Inode>) -> Result<(), Refusal> {
     match (mode, target) {
         (RenameMode::Exchange, None) => Err(Refusal::NoSuchName),
@@ -91,8 +80,6 @@ pub(super) fn check_target(mode: RenameMode, source: &Inode, target: Option<&Ino
     }
 }
 
-/// A program can make the next rename of a file conditional, by setting the attribute `user.keelfs.replace-if` of
-/// `source` to the version that `target` must have. Check that condition, if there is one.
 pub(super) fn check_replace_if(source: &Inode, target: Option<&Inode>) -> Result<(), Refusal> {
     let Some(expected) = source.replace_if() else { return Ok(()) };
     match (expected, target) {

@@ -1,11 +1,7 @@
-//! `renameat2(2)`, in its four modes: `Replace`, `NoReplace`, `Exchange`, and `Whiteout`, which leaves a marker for
-//! overlayfs at the old name.
+//! `renameat2(2)`, in its four modes, and with the precondition `user.keelfs.replace-if`.
 //!
-//! A program can make a rename conditional. It sets `user.keelfs.replace-if` on the file to a version, and the file's
-//! next rename then succeeds only if it replaces a file with that version.
-//!
-//! [`State::rename`] first makes all [`checks`]. Then [`moves`] changes the names and the versions. [`request`] has the
-//! types that describe a rename.
+//! The inode at the old name is `source`, and has the number `moved`. The inode at the new name, if any, is `target`,
+//! and has the number `replaced`.
 
 mod checks;
 mod moves;
@@ -21,8 +17,7 @@ use moves::OldName;
 use request::Move;
 
 impl State {
-    /// Check and execute a rename. `seen` has the inodes that the client saw at the two names; the rename is refused if
-    /// it finds others. Returns the attributes of the moved inode.
+    /// Returns the attributes of the moved inode.
     pub(crate) fn rename(
         &mut self,
         entry: &Entry,
@@ -31,10 +26,6 @@ impl State {
         mode: RenameMode,
         seen: SeenInodes,
     ) -> Outcome {
-        // The checks need both the number of each inode and the inode itself:
-        //
-        // * at the old name, the number is `moved`, and the inode is `source`;
-        // * at the new name, the number is `replaced`, and the inode is `target`. Both are `None` if the name is free.
         let (moved, source) = self.lookup_expected(from.parent, &from.name, seen.moved)?;
         self.linked_directory(to.parent)?;
         let replaced = self.dentry(to.parent, &to.name).map(|dentry| dentry.ino);
@@ -56,10 +47,7 @@ impl State {
         check_replace_if(source, target)?;
         let entering_folders = self.check_arrivals(mode, rename)?;
         self.check_quotas_for_rename(mode, from.parent, to.parent, moved, replaced)?;
-        // `keelfs update --rename` writes a new file, the *draft*, and renames it over the old file. A draft is
-        // ephemeral until then, so that a failed client leaves none behind. `end_draft` refuses the rename if the draft
-        // may lack attributes of the old file, and otherwise makes the draft an ordinary file. That changes the state,
-        // so the call comes last, when nothing else can refuse the rename.
+        // `end_draft` may refuse the rename, but also changes the state, so it must be the last check.
         if self.is_draft(&from.name, source) {
             self.end_draft(moved, replaced)?;
         }
@@ -79,7 +67,6 @@ impl State {
         self.attributes_reply(moved)
     }
 
-    /// Set the precondition of the inode's next rename, for `user.keelfs.replace-if`. `None` clears it.
     pub(crate) fn set_replace_if(&mut self, entry: &Entry, ino: Ino, version: Option<LogIndex>) -> Outcome {
         if self.inode(ino)?.is_directory() {
             return Err(Refusal::IsDirectory);
