@@ -2,7 +2,7 @@
 //! depends on them.
 //!
 //! The state counts no changes. Instead, a node reads the latest requests from its log, and [`State::activity`] sums
-//! them up by client and by path. Each sum is a [`Load`]: a number of changes, and the bytes that they have written.
+//! them up.
 
 use crate::interface::description::Operand;
 use crate::state::State;
@@ -15,12 +15,10 @@ use keelfs_base::limits::{ACTIVE_CLIENTS_MAX, ACTIVE_PATHS_MAX, ORPHANS_EXAMINED
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// When loads are ranked, each change counts as so many bytes, in addition to the bytes that it has written.
+/// When loads are ranked, each change counts as so many further bytes.
 const CHANGE_BYTES: u64 = 4096;
-/// A mount tells the cluster that it is a mount by *registering*. Mounts before 0.7.0 do not register, and are
-/// recognized only by this part of their session's label.
+/// Mounts before 0.7.0 do not register, and are recognized only by this part of their session's label.
 const MOUNT_LABEL: &str = ", mount ";
-/// The session of the requests that nodes make themselves.
 const NO_SESSION: SessionId = SessionId(0);
 /// No inode has this number, so it has no path.
 const NO_INODE: Ino = Ino(0);
@@ -30,10 +28,8 @@ impl State {
     pub fn activity(&self, requests: &[Request], ns: u64) -> Activity {
         // Mounts are listed even if they have changed nothing.
         let mut by_session: BTreeMap<SessionId, Load> = self.mounts().map(|id| (id, Load::default())).collect();
-        // The files without a path, such as deleted ones, are summed up under `None`.
         let mut by_path = BTreeMap::<(SessionId, Option<Bytes>), Load>::new();
         for ((session, ino), load) in loads_by_inode(requests) {
-            // `path_to` gives the root an empty path.
             let path = self.path_to(ino).map(|path| if path.is_empty() { "/".into() } else { path.into() });
             by_session.entry(session).or_default().add(load);
             by_path.entry((session, path)).or_default().add(load);
@@ -51,9 +47,7 @@ impl State {
         ClientActivity { session, label, kind: self.kind_of_client(session), load }
     }
 
-    /// The labels of the mounts that may still have a deleted file open which the filter selects. After a restore,
-    /// these are the mounts that may still use replaced files. A mount counts as a user of each deleted file until it
-    /// has reported that it does not use the file.
+    /// The labels of the mounts that are still keepers of an orphan which the filter selects.
     pub fn users_of_deleted(&self, filter: &DeletedFilesFilter) -> Vec<String> {
         let is_user = |session: &SessionId| {
             let mut orphans = self.holds_of(*session).take(ORPHANS_EXAMINED_MAX);
@@ -63,8 +57,6 @@ impl State {
         users.filter_map(|session| self.session_label(session).map(String::from)).collect()
     }
 
-    /// Whether the filter selects an *orphan*, a deleted inode that the state still keeps. That depends on the place at
-    /// which the orphan had its last name.
     fn is_selected(&self, orphan: Ino, filter: &DeletedFilesFilter) -> bool {
         // The orphan, the deleted directories above it, and the first directory that still exists. For example, after
         // `rm -r /srv/app`, the chain of `/srv/app/log` is `log`, `app`, `srv`.
@@ -72,16 +64,12 @@ impl State {
         // If the chain has only the orphan, its last place is unknown.
         let [.., topmost_deleted, existing] = chain[..] else { return false };
 
-        // `directories_in` selects the deleted directories of one parent, with their files. With `/srv`, it selects
-        // `app` and `log`, but no file that was deleted directly in `/srv`. The filter cannot select `app` alone,
-        // because the state forgets the name of a deleted directory.
         let is_below_deleted_directory = topmost_deleted != orphan;
         let topmost_is_directory = is_below_deleted_directory || self.directory(orphan).is_ok();
         if topmost_is_directory && filter.directories_in == Some(existing) {
             return true;
         }
 
-        // `within` selects its inodes, and everything that is or was below them.
         let mut at_and_above = chain.into_iter().chain(self.derived.upwards(existing));
         at_and_above.any(|ino| filter.within.contains(&ino))
     }
@@ -98,10 +86,8 @@ impl State {
         if !has_mount_label {
             ClientKind::Other
         } else if self.format >= OUTAGES_FORMAT {
-            // The mount could have registered, so it is of an earlier release.
             ClientKind::OldMount
         } else {
-            // No mount can register in this format, so the release is unknown.
             ClientKind::UnknownMount
         }
     }
@@ -114,7 +100,6 @@ impl Load {
     }
 }
 
-/// Sum up the requests of clients by their session and their [`subject`].
 fn loads_by_inode(requests: &[Request]) -> BTreeMap<(SessionId, Ino), Load> {
     let mut loads = BTreeMap::<(SessionId, Ino), Load>::new();
     for request in requests.iter().filter(|request| request.session != NO_SESSION) {
@@ -128,7 +113,6 @@ fn loads_by_inode(requests: &[Request]) -> BTreeMap<(SessionId, Ino), Load> {
     loads
 }
 
-/// The commands of the changes in a write-behind entry, or else the command itself.
 fn commands_in(command: &Command) -> Vec<&Command> {
     match command {
         Command::Queued(Queued { step: QueuedStep::Changes(changes), .. }) => {
@@ -140,12 +124,11 @@ fn commands_in(command: &Command) -> Vec<&Command> {
 
 /// The file that a command changes or locks, or the directory whose entries it changes. `None` if it changes no file.
 fn subject(command: &Command) -> Option<Ino> {
-    // `Stage` uploads contents for a transaction. They have no file yet, so they count as a file without a path.
+    // A piece has no file yet, so it counts as a file without a path.
     if matches!(command, Command::Stage { .. }) {
         return Some(NO_INODE);
     }
-    // The operands are the inodes and names that the command uses. Of several, the last one counts: for a rename or a
-    // copy, that is the destination. `Read` counts too, because it is the operand of the commands on locks.
+    // The last operand is the destination of a rename or a copy. `Read` is the operand of the commands on locks.
     command.describe().operands.into_iter().rev().find_map(|operand| match operand {
         Operand::Inode(ino)
         | Operand::Name(ino, _)
@@ -156,7 +139,6 @@ fn subject(command: &Command) -> Option<Ino> {
     })
 }
 
-/// The `count` items with the highest loads, the highest first.
 fn busiest<K>(loads: BTreeMap<K, Load>, count: usize) -> impl Iterator<Item = (K, Load)> {
     let mut loads: Vec<_> = loads.into_iter().collect();
     loads.sort_by_key(|(_, load)| Reverse(load.changes.saturating_mul(CHANGE_BYTES).saturating_add(load.bytes)));

@@ -1,7 +1,4 @@
-//! Answering queries: the dispatch of all queries, and the reads of names, attributes and contents.
-//!
-//! The state has no data of files. So the answer to a read is a list of pieces, such as "a hole of 100 bytes, and then
-//! 50 bytes of the body of entry 41". The node reads those bytes from its log.
+//! The dispatch of all queries, and the reads of names, attributes and contents.
 
 use crate::state::State;
 use crate::state::inode::InodeKind;
@@ -13,7 +10,7 @@ use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::DIRECTORY_ANSWER_ENTRIES_MAX;
 
 impl State {
-    /// Answer a query from this state. A query about an inode in a snapshot is answered from the tree of that snapshot.
+    /// A query about an inode in a snapshot is answered from the tree of that snapshot.
     pub fn answer(&self, query: &Query) -> Result<Answer, Refusal> {
         if let Some(ino) = query.inode().filter(|ino| ino.snapshot().is_some()) {
             return self.answer_in_snapshot(ino, query, State::answer);
@@ -37,14 +34,13 @@ impl State {
             Query::Content { ino, offset, length } => self.content(*ino, *offset, *length).map(Answer::Content),
             Query::Seek { ino, offset, hole: false } => self.next_data(*ino, *offset).map(Answer::Offset),
             Query::Seek { ino, offset, hole: true } => {
-                // This query finds holes of any size. `EmptyBlock` finds only whole blocks without data.
                 let block_bytes = 1;
                 self.next_hole(*ino, *offset, block_bytes).map(Answer::Offset)
             }
             Query::EmptyBlock { ino, offset } => self.next_hole(*ino, *offset, HOLE_BLOCK_BYTES).map(Answer::Offset),
             Query::TestLock { ino, session, owner, range, mode } => {
                 self.inode(*ino)?;
-                // The pid only describes a lock to users, and plays no part in conflicts.
+                // The pid plays no part in conflicts.
                 let request = LockHolder { session: *session, owner: *owner, range: *range, mode: *mode, pid: 0 };
                 self.locks.test(*ino, request).map(Answer::Lock)
             }
@@ -71,8 +67,7 @@ impl State {
         self.attributes(self.dentry(parent, name).ok_or(Refusal::NoSuchName)?.ino)
     }
 
-    /// Walk a path from the directory `root`: the root of the tree, or the directory of a scoped certificate. As in
-    /// POSIX paths, empty components and `.` are ignored, and `..` does not lead above `root`.
+    /// Walk a path from the directory `root`. `..` does not lead above `root`.
     pub(super) fn resolve(&self, root: Ino, path: &[u8]) -> Result<Attributes, Refusal> {
         let mut at = root;
         for component in path.split(|byte| *byte == b'/') {
@@ -102,16 +97,15 @@ impl State {
         }
     }
 
-    /// One page of a listing. Each entry has a *cookie*, its position in the directory, and the page begins after the
-    /// cookie `after`. The answer's `end` is the cookie that the next new entry will get. A mount ends a listing at the
-    /// `end` of its first page, and so leaves out the entries that are created during the listing.
+    /// A mount ends a listing at the `end` of its first page, and so leaves out the entries that are created during the
+    /// listing.
     fn read_directory(&self, ino: Ino, after: u64, limit: u32) -> Result<Answer, Refusal> {
         let end = self.directory(ino)?.cookie_next();
         let limit = (limit as usize).min(DIRECTORY_ANSWER_ENTRIES_MAX);
         let Some(first) = after.checked_add(1) else { return Ok(Answer::Directory { entries: Vec::new(), end }) };
         let cookies = self.derived.cookies.range((ino, first)..=(ino, u64::MAX));
         let entries = cookies.filter_map(|((_, cookie), name)| {
-            // The tree of a snapshot hides some inodes, such as files that expire. Their entries are skipped.
+            // This skips the inodes that a snapshot hides.
             let attributes = self.attributes(self.dentry(ino, name)?.ino).ok()?;
             Some(DirectoryEntry { name: name.clone(), cookie: *cookie, attributes })
         });
@@ -125,7 +119,6 @@ impl State {
 
     // --- attributes
 
-    /// The value of an extended attribute. The *virtual* attributes `user.keelfs.*` are computed, and not stored.
     fn xattr(&self, ino: Ino, name: &Bytes) -> Result<Bytes, Refusal> {
         let inode = self.inode(ino)?;
         match syntax::virtual_name(name) {
@@ -134,7 +127,6 @@ impl State {
         }
     }
 
-    /// The names of the stored attributes, each followed by a zero byte, as `listxattr(2)` returns them.
     fn list_xattrs(&self, ino: Ino) -> Result<Bytes, Refusal> {
         self.inode(ino)?;
         let names = self.xattrs_of(ino).flat_map(|(name, _)| name.iter().copied().chain([0]));
@@ -161,7 +153,7 @@ impl State {
         Ok(Content { version: inode.version, size, pieces })
     }
 
-    /// `SEEK_DATA`: the first offset from `offset` on that has data.
+    /// `SEEK_DATA`.
     fn next_data(&self, ino: Ino, offset: u64) -> Result<Option<u64>, Refusal> {
         let size = self.file(ino)?.size();
         Ok(self.extents_within(ino, offset, size).next().map(|(start, _)| start.max(offset)))
@@ -175,7 +167,6 @@ impl State {
         if offset >= size {
             return Ok(None);
         }
-        // The file has no holes, so its extents need not be visited.
         if inode.allocated() == size {
             return Ok(Some(size));
         }

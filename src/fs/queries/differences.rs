@@ -1,11 +1,10 @@
 //! The comparison of two trees, of which at least one is a snapshot.
 //!
-//! The answer lists the names of all inodes that differ, in both trees. For example, after `mv a b` it has one inode,
-//! with the name `/a` in the old tree and `/b` in the new one. The trees share their unchanged items, so the work grows
-//! with the changes, and not with the trees.
+//! The answer lists the names of all inodes that differ, in both trees. The trees share their unchanged items, so the
+//! work grows with the changes, and not with the trees.
 //!
-//! Each name comes with a *fingerprint*, a hash of the inode's content and metadata. The client compares the
-//! fingerprints at one path, and so finds that a restored copy equals its original, although it is another inode.
+//! Each name comes with a fingerprint, which here covers the metadata too. By comparing the fingerprints at one path,
+//! the client finds that a restored copy equals its original, although it is another inode.
 
 use crate::state::State;
 use crate::state::hash::hash_of;
@@ -14,7 +13,6 @@ use crate::{Differences, DifferingName, Ino, Name, Refusal};
 use itertools::Itertools;
 use keelfs_base::limits::{DIFFERENCES_ANSWER_PATH_BYTES_MAX, DIFFERENCES_ANSWER_STEPS_MAX, PATH_BYTES_MAX};
 
-/// One of the two compared trees.
 #[derive(Clone, Copy)]
 struct Side<'a> {
     tree: &'a State,
@@ -26,26 +24,22 @@ struct Side<'a> {
 /// How the content of an inode that is no directory is compared.
 #[derive(Clone, Copy)]
 enum Comparison {
-    /// The inode has a name in both trees, and is compared with itself. Its version tells whether it has changed.
+    /// The inode has a name in both trees, and is compared with itself.
     ByVersion,
-    /// The inode may be a restored copy, which has another version than its original, but the same hash of its extents.
-    /// This visits all extents, and so costs much more.
+    /// The inode may be a restored copy, which has another version than its original. This costs much more.
     ByExtents,
 }
 
 /// The visit of one name of a differing inode. One answer has a limited number of steps, which bounds its work.
 enum Step {
     Listed(DifferingName),
-    /// The name is outside the compared directory. It is not listed, but finding that out was work too.
+    /// The name is outside the compared directory, but finding that out was work too.
     Outside,
 }
 
 impl State {
-    /// One page of the differences between the directories `old_top` and `new_top`. The number of an inode in a
-    /// snapshot contains the number of that snapshot, so these two numbers also select the two trees.
-    ///
-    /// `from` is the *position* at which the page begins: an inode, and how many names of that inode to skip. The
-    /// answer's `next` is the position of the following page.
+    /// One page of the differences between two directories, whose numbers also select the two trees. The page begins at
+    /// `from`: an inode, and how many of its names to skip.
     pub(super) fn differences(&self, old_top: Ino, new_top: Ino, from: (Ino, u32)) -> Result<Differences, Refusal> {
         let old = Side { tree: self.tree_of(old_top)?, top: old_top.live(), is_new: false };
         let new = Side { tree: self.tree_of(new_top)?, top: new_top.live(), is_new: true };
@@ -88,7 +82,6 @@ impl State {
         Some(path)
     }
 
-    /// The fingerprint of an inode in this tree.
     fn fingerprint(&self, ino: Ino, inode: &Inode, comparison: Comparison) -> u128 {
         let content = match (&inode.kind, comparison) {
             // A directory does not count as modified if only its entries or its times have changed.
@@ -104,7 +97,6 @@ impl<'a> Side<'a> {
     /// One step for each name of an inode in this tree. The compared directory has a further one, with the path `/`.
     fn steps_for(self, ino: Ino, comparison: Comparison) -> impl Iterator<Item = Step> + 'a {
         let Side { tree, top, is_new } = self;
-        // An inode that this tree lacks has no steps.
         tree.inode(ino).into_iter().flat_map(move |inode| {
             let kind = inode.file_kind();
             let fingerprint = tree.fingerprint(ino, inode, comparison);
@@ -127,13 +119,11 @@ impl<'a> Side<'a> {
 /// trees are left out, because snapshots do not show them.
 fn differing_inodes<'a>(old: &'a State, new: &'a State, first: Ino) -> impl Iterator<Item = Ino> + 'a {
     let changed = old.inodes.diff(&new.inodes, Some(first)).map(|(ino, ..)| *ino);
-    // `Command::ExchangeEntries` moves inodes to another directory without changing them, so `changed` lacks them. So
-    // the index of names is compared too. Its keys are (inode, directory, cookie of the name).
+    // `Command::ExchangeEntries` moves inodes without changing them, so the index of names is compared too.
     let first_link = (first, Ino(0), 0);
     let moved = old.derived.links.diff(&new.derived.links, Some(first_link)).map(|((ino, ..), ..)| *ino);
 
-    // An inode is *transient* if it has a name, and will disappear by itself. An inode without a name is not lasting
-    // either, but must not count as transient: an inode that has a name in only one tree is listed.
+    // An inode without a name must not count as transient: an inode that has a name in only one tree is listed.
     let is_transient =
         |tree: &State, ino| tree.inodes.get(&ino).is_some_and(|inode| inode.is_linked() && !inode.is_lasting());
     changed.merge(moved).dedup().filter(move |ino| !(is_transient(old, *ino) && is_transient(new, *ino)))

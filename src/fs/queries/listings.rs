@@ -1,8 +1,7 @@
 //! Lists for people: which clients are connected, and which locks they hold or wait for.
 //!
-//! Each answer is one page of a list, and is bounded in size and in work, whatever the tree looks like. The client asks
-//! for the next page where the last one ended. The state may change between two pages. For example, a session that
-//! unlocks one file and locks another meanwhile may appear with both locks, or with neither.
+//! Each answer is one page, and is bounded in size and in work, whatever the tree looks like. The state may change
+//! between two pages.
 
 use crate::state::State;
 use crate::state::locks::InodeLocks;
@@ -18,11 +17,9 @@ use keelfs_base::limits::{
 const PATHS_MAX: usize = 4;
 /// The most names of one file that are examined.
 const NAMES_MAX: usize = 100;
-/// The longest path in an answer, in bytes. Programs cannot use longer ones either (`PATH_MAX`). The target of a
-/// symbolic link is a path too, and so has the same limit.
+/// Programs cannot use longer paths either (`PATH_MAX`).
 const PATH_BYTES_MAX: usize = SYMLINK_BYTES_MAX;
-/// The most names in one path that are examined. Each name takes at least two bytes with its slash, so a path with more
-/// names would be too long.
+/// Each name takes at least two bytes with its slash, so a path with more names would be too long.
 const LEVELS_MAX: usize = PATH_BYTES_MAX / 2;
 
 /// How much an answer contains so far, and how much work it took.
@@ -35,14 +32,12 @@ struct Tally {
 }
 
 impl Tally {
-    /// Whether the answer must end here. `limit` is the number of locks that the client has asked for.
     fn is_full(&self, limit: usize) -> bool {
         let Tally { locks, path_bytes, steps } = *self;
         locks >= limit || path_bytes >= LOCK_ANSWER_PATH_BYTES_MAX || steps >= LOCK_ANSWER_STEPS_MAX
     }
 }
 
-/// Where an inode is, relative to a directory.
 enum Place {
     Outside,
     /// `paths` is empty if none of the inode's paths can be shown.
@@ -60,7 +55,6 @@ struct Walk {
 }
 
 impl State {
-    /// One page of the sessions, which begins after the id `after`.
     pub(super) fn list_sessions(&self, after: SessionId, limit: u32) -> Vec<SessionEntry> {
         let limit = (limit as usize).min(SESSION_ANSWER_ENTRIES_MAX);
         let Some(first) = after.0.checked_add(1) else { return Vec::new() };
@@ -69,7 +63,6 @@ impl State {
     }
 
     fn session_entry(&self, id: SessionId, session: &Session) -> SessionEntry {
-        // The sets of ephemeral files and of held orphans both have keys of the form (session, inode).
         let own_keys = (id, Ino(0))..=(id, Ino(u64::MAX));
         SessionEntry {
             session: id,
@@ -81,8 +74,6 @@ impl State {
         }
     }
 
-    /// One page of the locked files at and below `under`, which begins after the inode number `after`. The answer's
-    /// `next` is the value of `after` for the next page, or `None` if this page is the last.
     pub(super) fn list_locks(&self, under: Ino, after: Ino, limit: u32) -> Result<Answer, Refusal> {
         self.inode(under)?;
         // With a limit of 0, a page would be full after the first examined inode, even if it had found no lock.
@@ -103,7 +94,7 @@ impl State {
         Ok(Answer::Locks { files, next: None })
     }
 
-    /// The item of the answer for one inode. `None` if the inode is not within `under`.
+    /// `None` if the inode is not within `under`.
     fn locked_file(&self, ino: Ino, locks: &InodeLocks, under: Ino, tally: &mut Tally) -> Option<LockedFile> {
         let Place::Within { paths } = self.locate(ino, under, tally) else { return None };
 
@@ -117,14 +108,12 @@ impl State {
         tally.path_bytes = paths.iter().fold(tally.path_bytes, |sum, path| sum.saturating_add(path.len()));
 
         let inode = self.inode(ino).ok()?;
-        // The `nlink` of a directory also counts its subdirectories, but a directory has at most one name.
         let names = if inode.is_directory() { u32::from(inode.is_linked()) } else { inode.nlink };
         Some(LockedFile { ino, paths, names, locks: entries })
     }
 
-    /// Find whether an inode has a path through the directory `under`, and some of those paths. Every inode is within
-    /// itself and within the root, even without a name. To bound the work, only the first [`NAMES_MAX`] names of a file
-    /// count: a file that is within `under` only by a later name is taken to be outside.
+    /// Every inode is within itself and within the root, even without a name. To bound the work, only the first
+    /// [`NAMES_MAX`] names of a file count.
     fn locate(&self, ino: Ino, under: Ino, tally: &mut Tally) -> Place {
         let is_always_within = ino == under || under == Ino::ROOT;
         if ino == Ino::ROOT {
@@ -155,7 +144,6 @@ impl State {
         if is_within { Place::Within { paths } } else { Place::Outside }
     }
 
-    /// Walk up from `name` in `parent`, past at most [`LEVELS_MAX`] names, and see whether the walk passes `directory`.
     fn walk_up(&self, parent: Ino, name: Name, directory: Ino) -> Walk {
         let mut names = vec![name];
         let mut at = parent;
@@ -170,7 +158,6 @@ impl State {
     }
 }
 
-/// The number of files, but at most [`SESSION_FILES_COUNTED_MAX`].
 fn count(files: impl Iterator) -> u32 {
     u32::try_from(files.take(SESSION_FILES_COUNTED_MAX).count()).unwrap_or(u32::MAX)
 }

@@ -10,7 +10,6 @@ impl State {
     /// The paths come from the newest tree that uses the body: the live tree, or else a snapshot, whose paths begin
     /// with `/.snapshots/NAME`. A file with several names is listed once, and a file without a name as `<inode N>`.
     pub fn files_of_body(&self, index: LogIndex, count: usize) -> Vec<Vec<u8>> {
-        // Each tree with the prefix of its paths, newest first.
         let snapshots = self.snapshots.all().iter().rev();
         let snapshot_trees =
             snapshots.map(|snapshot| (format!("/.snapshots/{}", snapshot.record.name), &*snapshot.tree));
@@ -27,7 +26,6 @@ impl State {
     /// One path of an inode; `<inode N>` if it has no name, or the path is too long.
     pub(super) fn path_of(&self, ino: Ino) -> Vec<u8> {
         match self.path_to(ino) {
-            // `path_to` puts a slash before each name, and the root has no name.
             Some(path) if path.is_empty() => b"/".into(),
             Some(path) => path,
             None => format!("<inode {}>", ino.0).into_bytes(),

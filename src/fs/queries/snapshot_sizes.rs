@@ -1,15 +1,11 @@
 //! What snapshots keep in memory and on disk, and whether another snapshot fits.
 //!
-//! A snapshot shares its maps with the next newer tree, which is the following snapshot or the live tree. The maps
-//! store their items in [*runs*](crate::state::packed_map) of up to 32 neighbours, and a change copies the whole run of
-//! the changed item. So a snapshot costs memory only for the runs in which the two trees differ. It costs disk space
-//! for its *bodies*, the file data in log entries, once the live tree no longer uses them.
+//! A snapshot shares its maps with the next newer tree, and a change copies the whole [run](crate::state::packed_map)
+//! of the changed item. So a snapshot costs memory only for the runs in which the two trees differ.
 //!
-//! Every node keeps every snapshot, so too many snapshots would exhaust the memory of all nodes together. The cluster
-//! therefore limits that memory, and all nodes must agree on when the limit is reached. Measured memory differs between
-//! nodes. So the limit applies to *charges* instead: estimates that are computed from the state alone.
-//!
-//! The charge of a snapshot is an upper estimate of the memory of its copied runs.
+//! Too many snapshots would exhaust the memory of all nodes together. The cluster therefore limits that memory, and all
+//! nodes must agree on when the limit is reached. Measured memory differs between nodes. So the limit applies to
+//! *charges*: upper estimates that are computed from the state alone.
 
 use crate::state::State;
 use crate::state::hashed_map::HashedMap;
@@ -24,7 +20,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 /// The charge for one item of a map, with its share of the indexes and of the B-tree that holds the runs.
 const ITEM_BYTES: u64 = 256;
-/// The charge for one item in the index of bodies, which counts the used bytes of each body.
+/// The charge for one item in the index of bodies.
 const COUNT_BYTES: u64 = 24;
 
 /// Returns the length of a body, which only the log knows. If the result is `None`, the body is taken to end with its
@@ -39,13 +35,12 @@ struct KeptBody {
 }
 
 impl State {
-    /// As [`State::snapshot_sizes_with`], without the lengths of bodies.
     pub fn snapshot_sizes(&self) -> BTreeMap<LogIndex, SnapshotSize> {
         self.snapshot_sizes_with(&|_| None)
     }
 
-    /// The size of each snapshot, by the index of its entry: its charge, and the bodies that the live tree no longer
-    /// uses. Each such body counts only for the newest snapshot that uses it.
+    /// The size of each snapshot, by the index of its entry. A body that the live tree no longer uses counts only for
+    /// the newest snapshot that uses it.
     pub fn snapshot_sizes_with(&self, lengths: Lengths) -> BTreeMap<LogIndex, SnapshotSize> {
         let in_memory = |memory_bytes| SnapshotSize { memory_bytes, disk_bytes: 0 };
         let mut sizes: BTreeMap<_, _> = self.charges().map(|(index, charge)| (index, in_memory(charge))).collect();
@@ -57,16 +52,15 @@ impl State {
         sizes
     }
 
-    /// How much of the memory limit defragmentation may still use. Defragmentation replaces extents that snapshots
-    /// share, and so raises their charges. The last quarter of the limit is left to the changes of clients.
+    /// How much of the memory limit rewrites may still use. The last quarter is left to the changes of clients.
     pub fn spare_snapshot_memory(&self) -> u64 {
         let limit = self.snapshots.counters.memory_bytes_max;
         let usable = limit.saturating_sub(limit / 4);
         usable.saturating_sub(self.total_charge())
     }
 
-    /// About how much one step of defragmentation adds to the charges. The replaced extents that snapshots share are
-    /// taken to be neighbours, so they are charged one item each, and one run.
+    /// About how much a rewrite adds to the charges. The replaced extents that snapshots share are taken to be
+    /// neighbours.
     pub fn charge_of(&self, rewrite: &Rewrite) -> u64 {
         match rewrite.extents.iter().filter(|extent| self.is_in_snapshot(extent.index)).count() {
             0 => 0,
@@ -74,9 +68,7 @@ impl State {
         }
     }
 
-    /// Fill in the *verdict* of a command that takes a snapshot: whether the snapshot fits. The leader computes the
-    /// verdict before it proposes the command, because the comparison of trees would hold up all writers if it were
-    /// made while the entry is applied.
+    /// Fill in the [`Verdict`] of a command that takes a snapshot.
     pub fn fill_verdict(&self, command: &mut SnapshotCommand, are_disks_full: bool) {
         let (running, verdict) = match command {
             SnapshotCommand::Create { verdict, .. } => (None, verdict),
@@ -86,8 +78,8 @@ impl State {
         *verdict = if are_disks_full { Verdict::Lacks(Shortage::Disks) } else { self.clone().verdict(running) };
     }
 
-    /// Whether the snapshots keep their limits of number and memory. `running` is the schedule that takes the next
-    /// snapshot, if any. Its oldest snapshots go anyway, so they are first deleted from this clone of the state.
+    /// `running` is the schedule that takes the next snapshot, if any. Its oldest snapshots go anyway, and do not
+    /// count.
     fn verdict(mut self, running: Option<&Name>) -> Verdict {
         if let Some(schedule) = running {
             self.snapshots.rotate(schedule);
@@ -101,12 +93,10 @@ impl State {
         }
     }
 
-    /// The bodies that only snapshots use, by the index of their entry.
     fn kept_bodies(&self, lengths: Lengths) -> BTreeMap<LogIndex, KeptBody> {
         let mut kept = BTreeMap::new();
-        // The loop goes from the newest snapshot to the oldest, so it first meets each body in the newest snapshot that
-        // uses the body. It skips the extents that a snapshot shares with the next newer tree: their bodies are live,
-        // or in `kept` already.
+        // The extents that a snapshot shares with the next newer tree are skipped: the live tree uses their bodies, or
+        // they are in `kept` already.
         for (Snapshot { record, tree, .. }, newer) in self.with_newer_trees() {
             let extents = tree.extents.diff(&newer.extents, None).filter_map(|(_, old, _)| old);
             for extent in extents.filter(|extent| !self.derived.bodies.contains_key(&extent.index)) {
@@ -114,7 +104,6 @@ impl State {
                     newest_snapshot: record.index,
                     bytes: lengths(extent.index).map_or(0, u64::from),
                 });
-                // If the length of the body is unknown, the body reaches at least to the end of this extent.
                 let start_in_body = u64::from(extent.offset);
                 let end_in_body = extent.end(start_in_body);
                 body.bytes = body.bytes.max(end_in_body);
@@ -137,7 +126,6 @@ impl State {
         })
     }
 
-    /// The charge of this snapshot's tree, if `newer` is the next newer tree.
     fn charge_against(&self, newer: &State) -> u64 {
         let bodies = self.body_index_charge(newer);
         let inodes = map_charge(&self.inodes, &newer.inodes, |_, old, new| inode_extra_bytes(old, new));
@@ -153,14 +141,11 @@ impl State {
         [bodies, inodes, dentries, xattrs, quotas, extents, corrections].into_iter().fold(0, u64::saturating_add)
     }
 
-    /// The charge for copied runs in the index of bodies, which a comparison of the two trees would miss:
+    /// The charge for copied runs in the index of bodies, which a comparison of the two trees would miss.
     ///
-    /// 1. After the snapshot, a program duplicates a file. The duplicate shares the extents of the original.
-    /// 2. That raises the counts of their bodies in the index of bodies, and so copies runs of that index.
-    /// 3. The program deletes the duplicate. The trees are equal again, but no longer share those runs.
-    ///
-    /// So each extent that was shared between the times of the two trees is charged one run of that index. All of them
-    /// together are charged at most the whole index.
+    /// Duplicating a file raises the counts of its bodies, and so copies runs of that index. After the duplicate is
+    /// deleted, the trees are equal again, but no longer share those runs. So each shared extent is charged one run, up
+    /// to the whole index.
     fn body_index_charge(&self, newer: &State) -> u64 {
         let shared_since =
             newer.snapshots.counters.shared_extents.saturating_sub(self.snapshots.counters.shared_extents);
@@ -169,14 +154,10 @@ impl State {
     }
 }
 
-/// The charge for the differences in one map.
+/// The charge for the differences in one map. Each differing item is charged together with the unchanged items since
+/// the previous one, up to the length of a run.
 ///
-/// Each differing item is charged together with the unchanged items since the previous differing item, up to the length
-/// of a run. So 100 changed items that are far apart count as 100 runs. If they are neighbours, the first counts as at
-/// most one run, and each of the other 99 as a single item.
-///
-/// `extra_bytes(key, old_value, new_value)` is the memory that a changed or removed item of `old` keeps outside its
-/// run, such as the value of an attribute.
+/// `extra_bytes(key, old_value, new_value)` is the memory that an item of `old` keeps outside its run.
 fn map_charge<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize>(
     old: &HashedMap<K, V>,
     new: &HashedMap<K, V>,
@@ -197,14 +178,12 @@ fn no_extra_bytes<K, V>(_key: &K, _old: &V, _new: Option<&V>) -> u64 {
     0
 }
 
-/// The memory that a changed inode keeps outside its run: the target of a symlink, or copied entries of a directory.
+/// The memory that a changed inode keeps outside its run.
 ///
-/// A name that was created and removed between the two trees is in neither tree, but it has copied a run of the
-/// directory's entries. So each removal is charged one run, up to the size of the directory. An entry in such a run
-/// counts half of [`ITEM_BYTES`].
+/// A name that was created and removed between the two trees is in neither, but has copied a run of the directory's
+/// entries. So each removal is charged one run, up to the size of the directory.
 fn inode_extra_bytes(old: &Inode, new: Option<&Inode>) -> u64 {
-    // `cookie_next` rises by one for each name that is added to a directory, and never falls. So its distance from the
-    // number of entries grows by one with each removal.
+    // `cookie_next` rises with each added name, and never falls.
     let removals = |inode: &Inode| inode.cookie_next().saturating_sub(inode.entries());
     let removed_since = new.map_or(0, removals).saturating_sub(removals(old));
     let copied_entries = removed_since.saturating_mul(RUN_ITEMS_MAX as u64).min(old.entries());

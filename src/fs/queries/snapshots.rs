@@ -1,9 +1,4 @@
 //! Queries about snapshots, and about the files in them.
-//!
-//! A file in a snapshot has an inode number of its own, which combines the snapshot's number with the file's *live
-//! number*: its inode number in the live tree, outside all snapshots. The snapshot's tree is a clone of the live tree,
-//! and stores the file under the live number. So a query about such a file is translated to the live number, and
-//! answered from the snapshot's tree. The inode numbers in the answer are translated back.
 
 use crate::state::State;
 use crate::state::snapshots::SnapshotRecord;
@@ -11,11 +6,7 @@ use crate::state::trees::Snapshot;
 use crate::{Answer, Attributes, Ino, Query, Refusal, SNAPSHOTS_NAME, SnapshotEntry, SnapshotSettings};
 
 impl State {
-    /// The snapshots in which the directory `ino` is at or below the directory `within`, oldest first. Both arguments
-    /// are live numbers.
-    ///
-    /// `within` is the top of what the client may see, such as the scope of its certificate. If `ino` was moved into
-    /// that scope, the client must not get the snapshots from the time when `ino` was still outside.
+    /// See [`Query::Snapshots`]. Both arguments are numbers of the live tree.
     pub fn snapshots_with(&self, ino: Ino, within: Ino) -> Vec<SnapshotEntry> {
         let mut entries = Vec::new();
         for Snapshot { record, tree, .. } in self.snapshots.all() {
@@ -29,12 +20,8 @@ impl State {
         entries
     }
 
-    /// The path of an empty directory named `.snapshots`, which hides the snapshots. `None` if there is no such
-    /// directory, or no snapshot.
-    ///
-    /// A mount shows the snapshots of each directory under the name `.snapshots`, unless the tree stores a real entry
-    /// with that name. A call such as `chmod` on `.snapshots` makes the mount create a real, empty directory there,
-    /// which can happen by accident. The path serves to advise the user to remove that directory.
+    /// See [`Query::HiddenSnapshots`]. A call such as `chmod` on `.snapshots` makes a mount create a real, empty
+    /// directory there, which can happen by accident. The path serves to advise the user to remove that directory.
     pub(super) fn hidden_snapshots(&self) -> Option<Vec<u8>> {
         if self.snapshots.all().is_empty() {
             return None;
@@ -51,14 +38,13 @@ impl State {
         SnapshotSettings { schedules, memory_bytes_max: self.snapshots.counters.memory_bytes_max }
     }
 
-    /// When an earlier release has last deleted scheduled snapshots to make room.
     #[cfg(test)]
     pub(crate) fn early_deletion(&self) -> Option<crate::EarlyDeletion> {
         self.snapshots.early_deletion
     }
 
-    /// Answer a query about `ino`, an inode in a snapshot. `answer` gets the snapshot's tree, and the query with the
-    /// inode's number in the live tree. The numbers in its result are translated back.
+    /// A snapshot's tree stores its inodes under their numbers in the live tree. So `answer` gets the query with such a
+    /// number, and the numbers in its result are translated back.
     pub(super) fn answer_in_snapshot(
         &self,
         ino: Ino,

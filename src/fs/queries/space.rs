@@ -16,11 +16,9 @@ impl State {
         self.extents.len() as u64
     }
 
-    /// The space that is left at an inode. Of all quotas at and above the inode, the one that leaves the least counts,
-    /// separately for bytes and for files.
+    /// Of all quotas at and above the inode, the one that leaves the least counts, separately for bytes and for files.
     pub(crate) fn space(&self, ino: Ino) -> Result<Space, Refusal> {
         let _must_exist = self.inode(ino)?;
-        // Each quota comes with the total of its directory: how many names and bytes are below the directory.
         let with_total = |directory: Ino| Some((*self.quotas.get(&directory)?, self.derived.total(directory)));
         let quotas: Vec<(Quota, Total)> = self.derived.upwards(ino).filter_map(with_total).collect();
         let bytes = quotas.iter().filter_map(|(quota, used)| Some(allowance(quota.bytes?, used.bytes)));
@@ -29,8 +27,6 @@ impl State {
         Ok(Space { usage: self.usage(), bytes: bytes.min_by_key(available), files: files.min_by_key(available) })
     }
 
-    /// One page of the list of quotas at and below the directory `top`. The list is sorted by inode number. The page
-    /// begins after the number `after`, and has at most `limit` quotas.
     pub(super) fn quotas_below(&self, top: Ino, after: Ino, limit: u32) -> Result<Vec<QuotaUse>, Refusal> {
         let _must_exist = self.inode(top)?;
         let limit = QUOTAS_ANSWER_MAX.min(limit as usize);
@@ -42,8 +38,7 @@ impl State {
 
     /// For each quota, the share of it that is used: of the bytes or of the files, whichever is larger. In thousandths.
     pub fn quota_shares(&self) -> impl Iterator<Item = u64> + '_ {
-        // A removed directory stays in the state, with its quota, while a mount may still have it open. Only the quotas
-        // of directories that are still in the tree count.
+        // A removed directory keeps its quota while it is an orphan.
         let existing = self.quotas.iter().filter(|(ino, _)| self.linked_directory(**ino).is_ok());
         existing.map(move |(ino, quota)| {
             let used = self.derived.total(*ino);
@@ -59,7 +54,7 @@ impl State {
     }
 }
 
-/// How many thousandths of a limit are used. `None` if there is no limit, or the limit is 0.
+/// `None` if there is no limit, or the limit is 0.
 fn thousandths(used: u64, limit: Option<u64>) -> Option<u64> {
     let share = u128::from(used).saturating_mul(1000).checked_div(limit?.into())?;
     Some(u64::try_from(share).unwrap_or(u64::MAX))

@@ -1,14 +1,5 @@
-//! Computes the *virtual* extended attributes, `user.keelfs.*` and the alias `keelfs.*`, when they are read.
-//!
-//! For example, `getfattr -n user.keelfs.ttl` shows the seconds until a file expires, although no such attribute is
-//! stored. `interface/syntax.rs` has the other direction: the commands that set these attributes.
-//!
-//! `listxattr(2)` does not list virtual attributes. Otherwise a program that copies all attributes would try to set a
-//! version, or would execute a compare-and-swap.
-//!
-//! Inodes can disappear by themselves. An *ephemeral* inode ends with its session, and others have a *deadline*. A
-//! *folder for temporary files* gives a deadline to each file that is created below it or moved there. Remaining times
-//! are measured from the last applied entry, because this module has no clock.
+//! Computes the virtual attributes when they are read. Remaining times are measured from the last applied entry,
+//! because this module has no clock.
 
 use crate::state::State;
 use crate::state::expiry_setting::ExpirySetting;
@@ -21,12 +12,11 @@ use serde_json::{Value, json};
 
 const SECOND_NS: i128 = 1_000_000_000;
 const HALF_SECOND_NS: i128 = SECOND_NS / 2;
-/// The most bytes of locks in one attribute. The attribute `info` has the locks and further fields, for which this
-/// limit leaves space.
+/// This leaves space for the other fields of the attribute `info`.
 const LOCK_LINES_BYTES_MAX: usize = XATTR_VALUE_BYTES_MAX - 4096;
 
 impl State {
-    /// The value of a virtual attribute. `short_name` is its name without the prefix.
+    /// `short_name` is the name without the prefix.
     pub(super) fn virtual_attribute(&self, ino: Ino, inode: &Inode, short_name: &[u8]) -> Result<Bytes, Refusal> {
         let text = match Virtual::named(short_name).ok_or(Refusal::Invalid)? {
             Virtual::Version => Some(inode.version.0.to_string()),
@@ -37,7 +27,6 @@ impl State {
             Virtual::Ttl => self.seconds_left(inode).map(|seconds| seconds.to_string()),
             Virtual::Expires => self.expires(inode).map(|seconds| seconds.to_string()),
             Virtual::DefaultTtl => {
-                // The suffix is " inside" or " unchanged" for a folder for temporary files, and otherwise empty.
                 default_ttl(inode).map(|seconds| format!("{seconds}{}", inode.default_ttl_ns().suffix()))
             }
             Virtual::Ephemeral => inode.ephemeral().map(|_| "session".to_string()),
@@ -50,8 +39,6 @@ impl State {
         text.map(Bytes::from).ok_or(Refusal::NoSuchXattr)
     }
 
-    /// The extended attributes that a backup must set on its copy of an inode: the stored ones, and the virtual ones
-    /// that give the copy the same expiry and quota. Also says when the inode was last moved.
     pub(crate) fn details(&self, ino: Ino) -> Result<Details, Refusal> {
         let inode = self.inode(ino)?;
         let stored = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone()));
@@ -65,8 +52,7 @@ impl State {
         let settable = [expires, default_ttl, quota].into_iter().flatten();
         let xattrs = stored.chain(settable.map(|(name, value)| (Bytes::from(name), Bytes::from(value)))).collect();
 
-        // An incremental backup must save everything below a directory that was moved. A state from before
-        // 5 does not record moves, so each of its inodes counts as moved by the last entry.
+        // A format before 5 does not record moves, so each inode counts as moved by the last entry.
         let moved = if !self.rules().records_moves() { self.applied } else { inode.moved() };
         Ok(Details { xattrs, moved })
     }
@@ -80,45 +66,38 @@ impl State {
             return Some("1".into());
         }
         if let Some(seconds) = self.expires(inode) {
-            // The suffix is " inside" if the deadline holds only inside a folder for temporary files, or else empty.
             return Some(format!("{}{}", seconds.max(1), inode.rare.get().deadline.suffix()));
         }
-        // The inode has no deadline. But a copy that is created below a folder for temporary files would get one from
-        // the folder, so that copy needs the value 0.
+        // A copy below a folder for temporary files would otherwise get a deadline.
         self.copy_would_be_temporary(ino, inode).then(|| "0".into())
     }
 
-    /// Whether this inode is below a folder for temporary files, so that a copy by tar or rsync would get a deadline.
-    /// Only files and directories count, because these programs can set no attributes on other inodes.
+    /// Only files and directories count, because tar and rsync can set no attributes on other inodes.
     fn copy_would_be_temporary(&self, ino: Ino, inode: &Inode) -> bool {
         let can_have_xattrs = matches!(inode.kind, InodeKind::File { .. } | InodeKind::Directory { .. });
-        // Skip the walk upwards if the tree has no such folder. A snapshot does not list its folders, so always walk.
+        // A snapshot does not list its folders.
         let may_have_folders = self.is_snapshot || !self.derived.temporary_folders.is_empty();
         let is_folder = |directory| self.inodes.get(&directory).is_some_and(Inode::is_temporary_folder);
         let is_inside = |parent| self.derived.upwards(parent).any(is_folder);
         can_have_xattrs && may_have_folders && self.derived.parents(ino).any(is_inside)
     }
 
-    /// The seconds until the deadline, rounded up. `None` if the inode has no deadline.
-    ///
-    /// An inode can outlive its deadline: its removal may be pending, or wait until a directory is empty or a file is
-    /// unlocked. The result is still at least 1, because a time to live of 0 means that there is no deadline.
+    /// The seconds until the deadline, rounded up. An inode can outlive its deadline, but the result is at least 1,
+    /// because 0 means that there is no deadline.
     fn seconds_left(&self, inode: &Inode) -> Option<u64> {
         let left_ns = inode.deadline()?.0.saturating_sub(self.cluster.0);
         Some(syntax::seconds_rounded_up(left_ns).max(1))
     }
 
-    /// The deadline in Unix seconds. It is rounded to the nearest second, so that users read the value they have set.
+    /// In Unix seconds, rounded to the nearest, so that users read the value they have set.
     fn expires(&self, inode: &Inode) -> Option<i128> {
         let nanos = self.wall_time_of(inode.deadline()?);
         Some(nanos.saturating_add(HALF_SECOND_NS).div_euclid(SECOND_NS))
     }
 
-    /// The session with an exclusive lock, or else the one that created the inode.
     fn owner(&self, ino: Ino, inode: &Inode) -> Option<String> {
         let holder = self.locks.held(ino).find(|lock| lock.mode == LockMode::Exclusive).map(|lock| lock.session);
         match holder.unwrap_or(inode.creator) {
-            // No session has created the inode, as for the root.
             SessionId(0) => None,
             session => Some(self.session_text(session)),
         }
@@ -159,7 +138,6 @@ impl State {
             LockMode::Exclusive => "exclusive",
             LockMode::Unlock => "unlock",
         };
-        // A lock that extends to the end of the file has no end.
         let end = if lock.range.end == u64::MAX { Value::Null } else { lock.range.end.into() };
         json!({
             "state": state, "family": family, "mode": mode, "start": lock.range.start, "end": end,
@@ -167,7 +145,6 @@ impl State {
         })
     }
 
-    /// The inode's number and its other readable virtual attributes, as one object. Absent ones are null.
     fn info(&self, ino: Ino, inode: &Inode) -> Value {
         json!({
             "ino": ino.0,
@@ -189,7 +166,7 @@ impl State {
     }
 }
 
-/// The default time to live of a directory, in seconds.
+/// In seconds.
 fn default_ttl(inode: &Inode) -> Option<u64> {
     inode.default_ttl_ns().get().map(syntax::seconds_rounded_up)
 }

@@ -1,10 +1,5 @@
-//! Answering the query of a client whose certificate is scoped to one directory ("the directory").
-//!
-//! The client sees the directory as the root, so inode numbers are translated in both directions. For example, the
-//! directory is inode 50, and the client asks for the attributes of the root. [`Subtree::answer`] asks the state about
-//! inode 50 instead. In the answer, [`shown`](super::shown) replaces 50 by the number of the root again.
-//!
-//! An answer must name neither an inode outside the directory nor another client.
+//! Answers the query of a client with a scoped certificate. An answer must name neither an inode outside the directory
+//! nor another client.
 
 use super::dependent::Dependent;
 use super::translate::Subtree;
@@ -14,11 +9,7 @@ use crate::{Answer, Blocked, Query, Refusal, SessionId, Space, Usage};
 use keelfs_base::limits::OBJECTS_MAX;
 
 impl Subtree<'_> {
-    /// The delegations that must end before this query is answered. Inodes may be delegated to another mount for
-    /// write-behind, and an answer about these inodes would lack the changes that are still in that mount's queue.
-    ///
-    /// This is [`State::blockers`](crate::State::blockers) for the translated inode. `borrower` is the client's own
-    /// session, whose delegation does not count.
+    /// [`State::blockers`](crate::State::blockers) for the translated inode. `borrower` is the client's own session.
     pub fn blockers(&self, query: &Query, borrower: SessionId) -> Vec<Blocked> {
         match query.inode().map(|ino| self.translated(ino)) {
             Some(Ok(ino)) => self.state.blockers_within(self.root, &query.about(ino), borrower),
@@ -28,17 +19,14 @@ impl Subtree<'_> {
         }
     }
 
-    /// The first of the [`Subtree::blockers`].
     pub fn blocks(&self, query: &Query, borrower: SessionId) -> Option<Blocked> {
         self.blockers(query, borrower).first().copied()
     }
 
-    /// Answer a query of the client, as the client may see the answer. The *dependencies* of the result are the names
-    /// and inodes whose change outdates a cached copy of the answer. If they are `None`, the answer must not be cached.
+    /// Answer a query as the client may see the answer.
     pub fn answer(&self, query: &Query) -> Dependent<Result<Answer, Refusal>> {
         let mut query = query.clone();
-        // For a scoped client, an answer has further dependencies: the names that lead to its inode. `above` has the
-        // names that lead to the directory, and `translate` adds those from the directory to the inode.
+        // The answer also depends on the names that lead to its inode.
         let mut path_dependencies = self.above.clone();
         if let Some(ino) = query.inode_mut() {
             let translation = self.translate(ino, &mut path_dependencies);
@@ -47,7 +35,6 @@ impl Subtree<'_> {
             }
         }
 
-        // An inode in a snapshot: ask the same directory in that snapshot's tree.
         if let Some(ino) = query.inode().filter(|ino| ino.snapshot().is_some()) {
             let value =
                 self.state.answer_in_snapshot(ino, &query, |tree, query| self.in_tree(tree)?.answer(query).value);
@@ -66,8 +53,8 @@ impl Subtree<'_> {
         Dependent { value, dependencies }
     }
 
-    /// Whether the answer shows a file with several names. The link count of such a file includes only its names within
-    /// the directory. Moving any directory above any of the names can change that count, which a cache cannot track.
+    /// The link count of a file includes only its names within the directory. Moving any directory above any of the
+    /// names can change that count, which a cache cannot track.
     fn has_counted_links(&self) -> bool {
         !self.link_counts.borrow().is_empty()
     }
@@ -79,14 +66,12 @@ impl Subtree<'_> {
             Query::Resolve { path } => self.state.resolve(self.root, path).map(Answer::Attributes),
             // Like the root, the directory is its own parent.
             Query::Parent { ino } if *ino == self.root => self.state.attributes(*ino).map(Answer::Attributes),
-            // The state answers with the parent of a file's first name. If the file also has names outside the
-            // directory, that parent may be outside, and must not be shown.
+            // The state answers with the parent of a file's first name, which may be outside.
             Query::Parent { .. } => match self.state.answer(query)? {
                 Answer::Attributes(parent) if !self.branch.contains(parent.ino) => Err(Refusal::NoSuchName),
                 parent => Ok(parent),
             },
             Query::Xattr { name, .. } if names_sessions(name) => Err(Refusal::NotPermitted),
-            // The usage of the whole tree is shown as zero, here and in `Query::Space`.
             Query::Usage => Ok(Answer::Usage(Usage::default())),
             // These answers name other clients, and files by their full paths.
             Query::Sessions { .. } | Query::Locks { .. } | Query::Delegations | Query::Losses | Query::Incidents => {

@@ -1,13 +1,4 @@
 //! What a node must know about each kind of command to check it against a scoped certificate.
-//!
-//! A scoped certificate restricts its client to reading ([`only_reads`]), to one directory, or both. The command of a
-//! client that is restricted to a directory must pass two checks:
-//!
-//! * Its inodes must lie within that directory ([`inodes_of`]).
-//! * It must not be reserved for clients of the whole tree ([`needs_the_whole_tree`]). For example, `SetQuota` on the
-//!   client's own directory is reserved, or the client could raise its own quota.
-//!
-//! Both checks match exhaustively, so a new command needs a decision in each.
 
 use crate::interface::description::Senders;
 use crate::{Command, Ino, LockMode, Request, RestoreStep};
@@ -17,8 +8,7 @@ pub fn only_reads(request: &Request) -> bool {
     request.command.describe().senders == Senders::Readers
 }
 
-/// Whether a client that is restricted to a directory must not send the command, even if all its inodes lie within that
-/// directory. In `command`, [`Ino::ROOT`] stands for the client's directory.
+/// Whether the command is forbidden even if all its inodes lie within the directory, for which [`Ino::ROOT`] stands.
 pub(super) fn needs_the_whole_tree(command: &Command) -> bool {
     match command {
         // A snapshot always covers the whole tree.
@@ -83,8 +73,7 @@ pub(super) fn needs_the_whole_tree(command: &Command) -> bool {
         | Command::ReportPrograms { .. }
         | Command::Stage { .. }
         | Command::Barrier => false,
-        // No client may send these, whatever its certificate is. `server/requests/commands.rs` refuses them, so they
-        // need no refusal here.
+        // No client may send these, so `server/requests/commands.rs` refuses them.
         Command::EndSession { .. }
         | Command::Expire { .. }
         | Command::Tick
@@ -103,9 +92,7 @@ pub(super) fn releases_locks(command: &Command) -> bool {
     }
 }
 
-/// The inodes that a command acts on. The caller checks that each lies within the client's directory, and replaces the
-/// client's root by the real number of that directory. A command such as `Unlink` may also say which inode it expects
-/// at a name. That number is only compared, and is not listed.
+/// The inodes that must lie within the directory. An inode that a command only expects at a name is not listed.
 pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
     match command {
         Command::Make { parent, .. }
@@ -150,23 +137,19 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         | Command::Lock { ino, .. }
         | Command::CancelLock { ino, .. }
         | Command::ReleaseOwner { ino, .. } => vec![ino],
-        // `KeepAlive` does list inodes: the orphans (inodes without a name) that its session does not have open. They
-        // need no check, because the session gives up only its own use of them. The others here name no inode.
+        // The orphans in `KeepAlive` need no check, because the session gives up only its own use of them.
         Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession => Vec::new(),
         Command::SetLifetime { .. } | Command::Stage { .. } | Command::Barrier | Command::Snapshot(_) => Vec::new(),
         Command::RegisterMount(_) | Command::ReportPrograms { .. } => Vec::new(),
         Command::Closed { inodes } => inodes.iter_mut().collect(),
-        // A transaction also names its uploaded contents by inode. The state machine checks that the same session has
-        // uploaded them.
+        // The state machine checks that the pieces belong to the session.
         Command::Transaction(transaction) => transaction.directories_mut(),
         Command::ReplaceStaged { ino, .. } => vec![ino],
-        // This names an earlier session of the client, and no inode.
         Command::ReportLoss { .. } => Vec::new(),
         // No client may send these.
         Command::EndSession { .. } | Command::Expire { .. } | Command::Tick | Command::Node(_) => Vec::new(),
         Command::Recall(_) | Command::Rewrite(_) => Vec::new(),
-        // These are the changes of write-behind. A delegation records the directory of its holder's certificate, and
-        // the state machine keeps the changes within that directory.
+        // A delegation records the directory, and the state machine keeps the changes within it.
         Command::Queued(_) => Vec::new(),
     }
 }

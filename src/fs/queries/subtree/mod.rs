@@ -5,14 +5,8 @@
 //! refuses every inode outside the directory as `NoSuchInode`. In the answer, 50 becomes the root again, and facts
 //! about other clients are removed.
 //!
-//! In this module, "the directory" always means the directory of the certificate. Every inode in a command or query
-//! must lie within the directory, in the state that is asked. The matches over commands and queries are exhaustive, so
-//! a new command or query needs a decision here.
-//!
-//! * [`translate`] finds the directory, and checks and translates the inode numbers that the client sends.
-//! * [`answers`] answers a query, and [`shown`] removes from the answer what the client must not see.
-//! * [`admit`] checks and translates a command. [`command_rules`] says what that takes for each kind of command.
-//! * [`dependent`] pairs a result with what it depends on, for caches.
+//! In this module, "the directory" always means the directory of the certificate. The matches over commands and queries
+//! are exhaustive, so a new command or query needs a decision here.
 //!
 //! Decisions:
 //!

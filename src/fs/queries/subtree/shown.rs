@@ -1,7 +1,5 @@
-//! Adapts answers for a client whose certificate confines it to one directory ("the directory" below).
-//!
-//! For example, the directory is `/tenants/a`, and a file has the names `/tenants/a/f` and `/tenants/b/g`. The client
-//! sees the path `/f` and the link count 1: paths begin at the directory, and names outside are not counted.
+//! Adapts answers for a client with a scoped certificate: paths begin at the directory, and names outside are not
+//! counted.
 
 use super::translate::Subtree;
 use crate::state::touched::Object;
@@ -13,10 +11,8 @@ use bytes::Bytes;
 use keelfs_base::limits::PATH_BYTES_MAX;
 
 impl Subtree<'_> {
-    /// An answer with the attributes that the client may see, and without the identity of another session's lock.
-    ///
-    /// The other kinds of answer pass unchanged. Where they could reveal too much, [`answers`](super::answers) has
-    /// refused the query already, or has adapted the answer, in part with the functions below.
+    /// Adapt attributes, and hide the identity of another session's lock. [`answers`](super::answers) has refused or
+    /// adapted the other kinds of answer that could reveal too much.
     pub(super) fn shown_answer(&self, query: &Query, answer: Answer) -> Answer {
         match answer {
             Answer::Attributes(_) | Answer::Directory { .. } => answer.map_attributes(|found| self.shown(found)),
@@ -45,8 +41,7 @@ impl Subtree<'_> {
         }
     }
 
-    /// Attributes as the client may see them: the directory has the number of the root, and the link count of a file
-    /// omits the names outside.
+    /// Attributes as the client may see them.
     pub fn shown(&self, attributes: Attributes) -> Attributes {
         let is_root = attributes.ino == self.root;
         let may_have_names_outside = attributes.kind != FileKind::Directory && attributes.nlink > 1;
@@ -58,7 +53,7 @@ impl Subtree<'_> {
         Attributes { ino: if is_root { Ino::ROOT } else { attributes.ino }, nlink, ..attributes }
     }
 
-    /// As [`Subtree::count_links`]. A listing may show one file many times, so the count is cached.
+    /// A listing may show one file many times.
     fn cached_link_count(&self, ino: Ino) -> u32 {
         *self.link_counts.borrow_mut().entry(ino).or_insert_with(|| self.count_links(ino))
     }
@@ -69,10 +64,9 @@ impl Subtree<'_> {
         u32::try_from(links.filter(|(parent, _)| self.branch.contains(*parent)).count()).unwrap_or(u32::MAX)
     }
 
-    /// A snapshot as the client may see it. `None` if the client may not see the directory in that snapshot.
+    /// `None` if the client may not see the directory in that snapshot.
     pub(super) fn shown_snapshot(&self, entry: SnapshotEntry) -> Option<SnapshotEntry> {
-        // `entry.directory` is the directory that the client has asked about, as it was in the snapshot. Asking for its
-        // attributes in the client's name checks that the client may see it, and adapts the attributes too.
+        // Asking in the client's name checks that it may see this directory, and adapts the attributes too.
         match self.answer(&Query::Attributes { ino: entry.directory.ino }).value {
             Ok(Answer::Attributes(directory)) => Some(SnapshotEntry { directory, ..entry }),
             _ => None,
@@ -89,8 +83,8 @@ impl Subtree<'_> {
         Some(names.collect::<Bytes>()).filter(|path| path.len() <= PATH_BYTES_MAX)
     }
 
-    /// A quota with a path that begins at the directory. Unlike in attributes, the directory keeps its real number
-    /// here: quotas are listed by inode number, and the client asks for the next page by the last number that it got.
+    /// The directory keeps its real number here, because the client asks for the next page by the last number that it
+    /// got.
     pub(super) fn shown_quota(&self, quota: QuotaUse) -> QuotaUse {
         let path = match quota.path.strip_prefix(self.state.path_of(self.root).as_slice()) {
             Some(b"") => Bytes::from_static(b"/"),
@@ -102,9 +96,8 @@ impl Subtree<'_> {
         QuotaUse { path, ..quota }
     }
 
-    /// The details of the directory itself. They say when it was last moved, which an incremental backup needs to know
-    /// for all directories above a file. The client cannot ask about the directories above its own, so a move of one of
-    /// those counts as a move of this directory.
+    /// An incremental backup must know the moves of all directories above a file. The client cannot ask about those
+    /// above its own, so their moves count as moves of this directory.
     pub(super) fn root_details(&self) -> Result<Details, Refusal> {
         let details = self.state.details(self.root)?;
         let above = self.state.derived.upwards(self.root).filter_map(|ino| self.state.inodes.get(&ino));
@@ -113,7 +106,6 @@ impl Subtree<'_> {
     }
 }
 
-/// Whether this lock belongs to the session that tests a lock with this query.
 fn is_own(query: &Query, holder: &LockHolder) -> bool {
     matches!(query, Query::TestLock { session, .. } if *session == holder.session)
 }
