@@ -1,7 +1,4 @@
 //! The checks of a single inode: its counts must agree with its items in the other maps.
-//!
-//! For example, a file that counts 8 KiB as allocated must have extents that cover 8 KiB. Each failure names the broken
-//! invariant by its number in the comment of [`State`].
 
 use crate::commands::acl::{Acl, PERMISSIONS};
 use crate::commands::xattrs;
@@ -33,17 +30,13 @@ impl State {
         ensure("I2", valid, || format!("inode {} has {names} names and nlink {}", ino.0, inode.nlink))
     }
 
-    /// The link count that a directory must have: two, and one for each subdirectory.
     fn directory_links(&self, ino: Ino) -> u32 {
-        // `cookies` is the index for listings: it maps a directory and a position in its listing to a name.
         let listed = self.derived.cookies.range((ino, 0)..=(ino, u64::MAX));
         let children = listed.filter_map(|(_, name)| self.dentry(ino, name));
         let subdirectories = children.filter(|dentry| self.inode(dentry.ino).is_ok_and(|inode| inode.is_directory()));
         u32::try_from(subdirectories.count()).unwrap_or(u32::MAX).saturating_add(2)
     }
 
-    /// Check that the number of the inode was given out, and that its log indexes are in order: the last change of its
-    /// content (`version`), its last change of any kind (`change`), and the last applied entry.
     fn check_numbers(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         ensure("I4", ino.0 < self.next_ino, || format!("inode {} is not below {}", ino.0, self.next_ino))?;
         let ordered = inode.version <= inode.change && inode.change <= self.applied;
@@ -52,7 +45,6 @@ impl State {
         })
     }
 
-    /// Check that the extents of a file do not overlap, and agree with its size and its count of allocated bytes.
     fn check_content(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         let mut end = 0;
         let mut covered = 0_u64;
@@ -76,9 +68,6 @@ impl State {
         ensure("I12", valid, || format!("inode {} counts {} attribute bytes but has {bytes}", ino.0, inode.xattr_bytes))
     }
 
-    /// Check that each stored ACL is valid, and in its canonical encoding. An *access list* says who may use the inode.
-    /// It must agree with the mode, and must not be *minimal*, which means that it says no more than the mode. A
-    /// *default list* is inherited by new inodes, so only a directory may have one.
     fn check_acls(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         let lists = self.xattrs_of(ino).filter_map(|(name, value)| Some((AclKind::named(name)?, value)));
         for (kind, value) in lists {
@@ -92,8 +81,6 @@ impl State {
         Ok(())
     }
 
-    /// Check that an inode has *holders* if and only if it has no name. The holders of such an orphan are the sessions
-    /// that may have it open, and `orphans` has their number.
     pub(super) fn check_orphan(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         let keepers = self.orphans.get(&ino).copied().unwrap_or(0);
         ensure("I7", inode.is_linked() == (keepers == 0), || {
@@ -101,7 +88,6 @@ impl State {
         })
     }
 
-    /// Check that an ephemeral inode has not outlived its session, and that the root cannot disappear.
     pub(super) fn check_lifetime(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
         let lives = inode.ephemeral().is_none_or(|session| self.session_exists(session));
         ensure("I14", lives, || format!("inode {} is ephemeral, but its session has ended", ino.0))?;

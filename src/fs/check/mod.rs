@@ -1,18 +1,7 @@
 //! Checks of the invariants of [`State`], for tests and for `keelfs check`.
 //!
-//! Commands maintain counts and indexes step by step, so a bug can leave them wrong without any visible failure. These
-//! checks compute the counts and indexes again from the items of the maps. For example, the link count of a file must
-//! equal the number of its dentries. That is the invariant I2: the comment of [`State`] lists all invariants by number,
-//! and a failed check returns the number in a [`Broken`].
-//!
-//! Replicas compare hashes of their states. To make that cheap, each map of the state keeps its *sum* up to date: the
-//! sum of the hashes of its items. The state also has *derived* indexes, which follow from the maps and make lookups
-//! fast. Both can go wrong in the same way as a count.
-//!
-//! * This file checks the sums and the derived indexes, and calls the other checks.
-//! * [`inodes`] checks each inode by itself, and [`tree`] how the inodes fit together.
-//! * [`sessions`] checks the sessions, and what belongs to them.
-//! * [`snapshots`] checks the trees of the snapshots.
+//! Commands maintain counts, hashes and indexes step by step, so a bug can leave them wrong without any visible
+//! failure. These checks compute them again from the items of the maps.
 
 mod inodes;
 mod sessions;
@@ -23,8 +12,8 @@ use crate::state::State;
 use crate::{Broken, ensure};
 
 impl State {
-    /// Check the invariants I1 to I23 of [`State`], and L1 to L8 of its locks. I15 is left out, because it concerns
-    /// only the form in which a state is written to a Raft snapshot. The time is linear in the size of the state.
+    /// Check the invariants I1 to I23 of [`State`], except I15, and L1 to L8 of its locks. The time is linear in the
+    /// size of the state.
     pub fn check(&self) -> Result<(), Broken> {
         self.check_sums()?;
         self.check_derived()?;
@@ -82,7 +71,6 @@ impl State {
         ensure("I10", same, || "the derived indexes do not match the data".into())
     }
 
-    /// Check that the id of each node is below `next_node`, the id that the next new node will get.
     fn check_nodes(&self) -> Result<(), Broken> {
         let stray = self.nodes.iter().find(|(node, _)| **node >= self.next_node);
         ensure("I17", stray.is_none(), || format!("the next node id is {}, but there is {stray:?}", self.next_node))

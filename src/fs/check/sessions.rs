@@ -1,7 +1,4 @@
-//! The checks of what belongs to sessions: kept replies, open orphans, delegations and locks.
-//!
-//! The end of a session must remove these records. For example, a lock that outlasted its session would never be
-//! released. Each failure names the broken invariant by its number in the comment of [`State`].
+//! The checks of what belongs to sessions, and must end with them: kept replies, orphans, delegations and locks.
 
 use crate::state::State;
 use crate::state::delegations::{Delegations, Share};
@@ -15,11 +12,7 @@ impl State {
         self.check_records_have_sessions()
     }
 
-    /// The state keeps replies in case a client repeats a request. A client numbers its requests, and needs no reply
-    /// with a number below its `first_outstanding`. Check that no such old reply is kept, and that each session's count
-    /// of its kept replies is right, and within the limit.
     fn check_reply_counts(&self) -> Result<(), Broken> {
-        // `outages.ended` has the recently expired sessions of mounts, whose replies are kept too.
         for (id, session) in self.sessions.iter().chain(self.outages.ended.iter()) {
             let kept = self.replies.range((*id, Sequence(0))..=(*id, Sequence(u64::MAX)));
             let mut count = 0_u64;
@@ -34,10 +27,7 @@ impl State {
         Ok(())
     }
 
-    /// Check that no record about a session has outlasted the session.
     fn check_records_have_sessions(&self) -> Result<(), Broken> {
-        // A session may have chosen a lifetime. The session of a mount may also have a registration, and a *courtesy*:
-        // a record of whether the session may outlive its lifetime while the mount is silent.
         let stray = self.lifetimes.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("lifetime of a missing session: {stray:?}"))?;
         let stray = self.outages.courtesies.iter().find(|(id, _)| !self.session_exists(**id));
@@ -45,21 +35,16 @@ impl State {
         let stray = self.outages.mounts.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("mount of a missing session: {stray:?}"))?;
 
-        // An *incident* records that an outage has hit a program. If the program was restarted, the incident may
-        // outlast its session. Otherwise the program still has the problem, usually because its mount has fenced it,
-        // and the session must exist.
+        // Only the incident of a restarted program may outlast its session.
         let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
         let stray = fenced.find(|(_, incident)| !self.session_exists(incident.session));
         ensure("I20", stray.is_none(), || format!("fenced program of a missing session: {stray:?}"))?;
 
-        // A kept reply belongs to a session that exists, or has recently expired.
         let stray =
             self.replies.iter().find(|((id, _), _)| !self.session_exists(*id) && !self.outages.ended.contains(id));
         ensure("I8", stray.is_none(), || format!("reply of a missing session: {stray:?}"))
     }
 
-    /// Check the *holds*, each of which says that a session may have an orphan (an inode without a name) open. The
-    /// sessions must exist, and each orphan must have the right count of its holders.
     pub(super) fn check_holds(&self) -> Result<(), Broken> {
         let mut keepers: BTreeMap<Ino, u32> = BTreeMap::new();
         for ((session, ino), ()) in self.holds.iter() {
@@ -70,17 +55,9 @@ impl State {
         ensure("I7", self.orphans.iter().eq(keepers.iter()), || "wrong number of keepers of an orphan".into())
     }
 
-    /// Check the records of write-behind:
-    ///
-    /// * A *queue* belongs to a session, and has the inode numbers that are reserved for the session's new inodes.
-    /// * A *delegation* belongs to a session with a queue. It lets the session change some inodes without asking the
-    ///   cluster. These inodes are *borrowed*, each by only one session.
-    /// * A *share* marks an inode that a delegation involves: a borrowed inode, or a directory above one. Several
-    ///   sessions may have a share in such a directory.
     pub(super) fn check_delegations(&self) -> Result<(), Broken> {
         let Delegations { active, shares, queues, .. } = &self.delegations;
         let share_count = |id: &SessionId| shares.iter().filter(|((_, borrower), _)| borrower == id).count();
-        // `Share::Above` is a share in a directory above the borrowed inodes. Any other share is that of the borrower.
         let is_share_allowed = |ino, id, share| share == Share::Above || self.delegations.borrower(ino) == Some(id);
 
         // Reserved inode numbers must lie below `next_ino`, or the state would give them to other new inodes too.

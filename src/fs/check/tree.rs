@@ -1,9 +1,5 @@
 //! The checks of the tree as a whole: names lead to inodes, directories lead to the root, and no record outlasts its
 //! inode.
-//!
-//! For example, if a bug had let a rename move `/a` into `/a/b`, each inode would still have the right link count, but
-//! neither directory would lead to the root. Each failure names the broken invariant by its number in the comment of
-//! [`State`].
 
 use crate::state::State;
 use crate::state::inode::InodeKind;
@@ -11,8 +7,6 @@ use crate::{Broken, Ino, Quota, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl State {
-    /// Check that each dentry links an existing directory to an existing inode, and has a valid *cookie*: its position
-    /// in listings, which is unique in the directory. Then check each directory's count of entries.
     pub(super) fn check_dentries(&self) -> Result<(), Broken> {
         let mut cookies_by_directory: BTreeMap<Ino, BTreeSet<u64>> = BTreeMap::new();
         for ((parent, name), dentry) in self.dentries.iter() {
@@ -37,9 +31,7 @@ impl State {
         Ok(())
     }
 
-    /// Check that the parents of each directory lead to the root, without a cycle.
     pub(super) fn check_tree(&self) -> Result<(), Broken> {
-        // The directories that are known to lead to the root. A walk upwards stops at the first of them.
         let mut reachable = BTreeSet::from([Ino::ROOT]);
         let directories = self.inodes.iter().filter(|(_, inode)| inode.is_directory() && inode.is_linked());
         for (ino, _) in directories {
@@ -63,8 +55,7 @@ impl State {
         Ok(())
     }
 
-    /// Check that no two regular files have the same version. A conditional rename compares only the version of the
-    /// file at a name, and would otherwise not notice that another file has taken that name.
+    /// If two files had the same version, a conditional rename would not notice that another file has taken a name.
     pub(super) fn check_versions(&self) -> Result<(), Broken> {
         let mut seen = BTreeMap::new();
         let files = self.inodes.iter().filter(|(_, inode)| matches!(inode.kind, InodeKind::File { .. }));
@@ -77,8 +68,6 @@ impl State {
         Ok(())
     }
 
-    /// Files that are created in a *folder for temporary files* get a deadline, which must end when they are moved out.
-    /// Check that each inode with such a deadline (`expires_inside`) has all its names below such folders.
     pub(super) fn check_folder_deadlines(&self) -> Result<(), Broken> {
         for (ino, _) in self.inodes.iter().filter(|(_, inode)| inode.expires_inside()) {
             let is_inside = self.derived.parents(*ino).all(|parent| self.folder_of(parent).is_some());
@@ -87,11 +76,6 @@ impl State {
         Ok(())
     }
 
-    /// Check that the root exists, and that these records belong to existing inodes:
-    ///
-    /// * extents and extended attributes;
-    /// * `corrections`, which keep the hash of a file's extents unchanged when the file is defragmented;
-    /// * `orphans`, which counts for each inode without a name the sessions that may have it open.
     pub(super) fn check_inodes_exist(&self) -> Result<(), Broken> {
         let root = self.inodes.get(&Ino::ROOT).is_some_and(|inode| inode.is_directory());
         ensure("I4", root, || "the root is missing".into())?;
@@ -107,7 +91,6 @@ impl State {
         ensure("I7", orphan.is_none(), || format!("orphan without an inode: {orphan:?}"))
     }
 
-    /// Check that each quota belongs to an existing directory, and has a limit.
     pub(super) fn check_quota_owners(&self) -> Result<(), Broken> {
         let is_valid = |ino: Ino, quota: &Quota| self.directory(ino).is_ok() && quota.is_limited();
         let stray = self.quotas.iter().find(|(ino, quota)| !is_valid(**ino, quota));

@@ -1,10 +1,8 @@
 //! What to defragment on disks that are nearly full.
 //!
-//! A *body*, the file data in one log entry, keeps all its disk space while any of its bytes is used. A *rewrite*
-//! copies the used bytes into a new body, so that the old body can be freed. Usually the leader rewrites one mebibyte
-//! of a file at a time. But the extents of one body may be spread over many such ranges, and the body is freed only
-//! when the last of them is rewritten. Nearly full disks cannot wait for that. So here whole bodies are chosen, and all
-//! extents that use them are rewritten together.
+//! The extents of one body may be spread over many windows, and the body is freed only when the last of them is
+//! rewritten. Nearly full disks cannot wait for that. So here whole bodies are chosen, and all extents that use them
+//! are rewritten together.
 
 use super::policy::{GAIN_BYTES_MIN, RewritePolicy, commands, copied};
 use crate::{LogIndex, Rewrite};
@@ -14,10 +12,10 @@ use std::collections::BTreeSet;
 /// A body is chosen only if at most so many thousandths of it are used.
 const USED_SHARE_MAX: u64 = 750;
 
-/// A body whose rewrite would free space. The order is by `used_share` first.
+/// The order is by `used_share` first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
-    /// How many thousandths of the body are used.
+    /// In thousandths.
     used_share: u64,
     index: LogIndex,
     used_bytes: u64,
@@ -32,7 +30,6 @@ impl RewritePolicy<'_> {
         let bodies = self.state.derived.bodies.range(..=last_purged);
         let candidates = bodies.filter_map(|(index, used_bytes)| self.candidate(*index, *used_bytes));
 
-        // Choose the emptiest bodies, until the next one exceeds the budget.
         let mut chosen = BTreeSet::new();
         for Candidate { index, used_bytes, .. } in candidates.sorted_unstable() {
             let Some(left) = budget.checked_sub(used_bytes) else { break };
@@ -40,7 +37,6 @@ impl RewritePolicy<'_> {
             chosen.insert(index);
         }
 
-        // Find the extents that use these bodies, and pack those of each file into commands.
         let users = self.state.extents.iter().filter(|(_, extent)| chosen.contains(&extent.index));
         let mut rewrites = Vec::new();
         for (ino, extents) in &users.chunk_by(|((ino, _), _)| *ino) {

@@ -1,10 +1,8 @@
 //! Which data the leader should defragment.
 //!
-//! Each write stores its data as the *body* of a log entry, and adds an extent in memory that points to the body. The
-//! whole body stays on the disks while one byte of it is used. So a file that is appended to or overwritten becomes
-//! *fragmented*. For example, a database overwrites all but one page of a body of 1 MiB. The body still takes 1 MiB on
-//! each disk, of which all but 4 KiB is *dead*. A *rewrite* copies the last page into a new body, so that the old body
-//! can be freed.
+//! A whole body stays on the disks while one byte of it is used, and each extent takes memory. For example, a database
+//! overwrites all but one page of a body of 1 MiB. The body still takes 1 MiB on each disk, of which all but 4 KiB is
+//! *dead*: no file uses it. A rewrite copies the last page into a new body, so that the old body can be freed.
 //!
 //! Files are examined in *windows*, which are ranges of one mebibyte. Only the leader chooses what to rewrite, so
 //! nothing here is replicated. A wrong choice costs work or space, but never data.

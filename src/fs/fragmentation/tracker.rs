@@ -1,20 +1,14 @@
 //! Keeps the leader's list of fragmented windows up to date.
 //!
-//! A *window* is one mebibyte of a file. Its data lies in *bodies*, the data parts of log entries. A window is
-//! fragmented if it has many small extents, or if its bodies contain many *dead* bytes, which no file uses. A
-//! [`RewritePolicy`] decides whether a window is worth a *rewrite*, which copies its data into a new body.
-//!
-//! The tracker compares the state with the one that it saw last, and examines only the windows whose extents have
-//! changed. So its work grows with the changes.
-//!
-//! But an unchanged window can become worth a rewrite too. So the tracker visits all extents at its first update, and
-//! again in three cases:
+//! The tracker examines only the windows whose extents have changed since the state that it saw last. But an unchanged
+//! window can become worth a rewrite too. So the tracker visits all extents at its first update, and again in three
+//! cases:
 //!
 //! * Many bytes are *stranded*: dead, in a body that is still in use. For example, two files use different parts of one
-//!   body, and one file is deleted. That may fragment a window of the other file. An index of the users of each body
-//!   would find that file without a visit of all extents, but would take memory on all nodes.
-//! * Snapshots were deleted. The policy puts off some rewrites of bodies that snapshots use.
-//! * The [`SpareCapacity`] has changed. The policy puts off some rewrites while memory or disk space is short.
+//!   body, and one file is deleted. An index of the users of each body would find the other file without that visit,
+//!   but would take memory on all nodes.
+//! * Snapshots were deleted.
+//! * The [`SpareCapacity`] has changed.
 
 use super::policy::{FragmentedWindow, RewritePolicy, SpareCapacity, Window};
 use crate::Ino;
@@ -25,25 +19,20 @@ use std::collections::{BTreeMap, BTreeSet};
 /// All extents are visited when more than so many bytes are stranded for each extent of the tree.
 const STRANDED_BYTES_PER_EXTENT: u64 = 1024;
 
-/// The leader's list of fragmented windows.
 #[derive(Default)]
 pub struct FragmentationTracker {
     /// The state and the spare capacity at the last update.
     seen: Option<(State, SpareCapacity)>,
     /// The bytes that were stranded since the last visit of all extents.
     stranded: u64,
-    /// The windows that are worth a rewrite now, each with its *gain* ([`FragmentedWindow::gain_percent`]).
+    /// The windows that are worth a rewrite now, each with its [`FragmentedWindow::gain_percent`].
     due: BTreeMap<Window, i64>,
-    /// The fragmented windows that must wait, by file. There are two reasons to wait:
-    ///
-    /// * The rewrite pays only once the file is *idle*: not written for a while.
-    /// * A running restore has built the file. The restore may compare the file's extents with those of the live file,
-    ///   and a rewrite would make equal files look different.
+    /// The fragmented windows that must wait until their file is idle, or its restore has ended.
     waiting: BTreeMap<Ino, BTreeSet<Window>>,
 }
 
 impl FragmentationTracker {
-    /// Bring the list up to date with the state of `policy`. Returns whether all extents were visited.
+    /// Returns whether all extents were visited.
     pub fn update(&mut self, policy: &RewritePolicy) -> bool {
         let state = policy.state;
         let capacity = policy.room;
@@ -74,7 +63,6 @@ impl FragmentationTracker {
         }
     }
 
-    /// Forget all results, and examine every window that has extents.
     fn examine_all(&mut self, policy: &RewritePolicy) {
         *self = FragmentationTracker { seen: self.seen.take(), ..FragmentationTracker::default() };
         let windows = policy.state.extents.iter().map(|((ino, offset), _)| Window::at(*ino, *offset));
@@ -116,12 +104,9 @@ fn stranded_bytes(old: &State, new: &State) -> u64 {
 
 /// Whether a deletion of snapshots may have made further rewrites worthwhile.
 ///
-/// A rewrite cannot free a body that a snapshot uses. The policy treats the two kinds of snapshots differently:
-///
-/// * A manual snapshot may keep its bodies forever, so the policy expects to free none of them. Each deletion counts.
-/// * For scheduled snapshots, the policy only asks whether any of them uses a body. A schedule that replaces its oldest
-///   snapshot does not turn that answer to no, because the new snapshot uses all bodies of the live tree. So a deletion
-///   counts only if the number of snapshots has fallen.
+/// Each deletion of a manual snapshot counts. A schedule that replaces its oldest snapshot changes nothing, because the
+/// new snapshot uses all bodies of the live tree. So scheduled snapshots count only if the number of snapshots has
+/// fallen.
 fn has_lost_snapshots(old: &State, new: &State) -> bool {
     let is_gone = |index| new.snapshots.records().all(|record| record.index != index);
     let mut manual = old.snapshots.records().filter(|record| record.schedule.is_none());

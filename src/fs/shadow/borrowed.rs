@@ -1,14 +1,7 @@
-//! What the shadow of a mount with write-behind contains: the borrowed inodes, and what is known about their names.
+//! What a shadow contains: the borrowed inodes, and what is known about their names.
 //!
-//! Such a mount changes borrowed inodes without waiting for the cluster, and queues the changes. It executes them on
-//! its [*shadow*](super), a state with only these inodes.
-//!
-//! When the cluster *grants* (lends) an inode to the mount, the node sends a copy of the inode, its [`Image`]. The
-//! image of a directory does not list the entries. So if the shadow has no dentry for `/a/f`, the name may still exist
-//! in the cluster. The shadow knows that the name is free only in two cases:
-//!
-//! * The directory is *complete*: the shadow has all its entries.
-//! * The mount has found the name free in the cluster, or has changed it itself (`known_names`).
+//! A name for which the shadow has no dentry may still exist in the cluster. It is free only if the directory is
+//! `complete`, or the name is among the `known_names`.
 
 use super::status::{Above, DelegationStatus, Image};
 use crate::state::State;
@@ -27,13 +20,13 @@ pub(super) const ITEM_BYTES: usize = 128;
 pub struct Shadow {
     pub(super) state: State,
     pub(super) session: SessionId,
-    /// The directories of which the shadow has all entries: those that were empty when they were granted, or were
-    /// created since. The set also contains the inodes that are no directories, which have no entries.
+    /// The inodes of which the shadow has all entries: those that had none when they were granted, or were created
+    /// since.
     pub(super) complete: BTreeSet<Ino>,
-    /// Names that need no lookup in the cluster, in directories that are not `complete`. Such a name is free if `state`
-    /// has no dentry for it.
+    /// In directories that are not `complete`, the names that the mount has found free in the cluster, or has changed
+    /// itself.
     known_names: BTreeSet<(Ino, Name)>,
-    /// The unused inode numbers that the cluster has reserved for the inodes that this mount creates.
+    /// The unused inode numbers that are reserved for this mount.
     pub(super) numbers: Range<u64>,
     pub(super) above: Above,
     /// The mount has a scoped certificate.
@@ -45,8 +38,7 @@ pub struct Shadow {
 impl Shadow {
     pub fn new(session: SessionId) -> Shadow {
         let mut state = State { format: FORMAT, ..State::without_root() };
-        // An inode that loses its last name stays as an orphan only if some session may have it open. So the state
-        // needs a session. Otherwise it would delete a file that a program still uses.
+        // Without a session as their keeper, the state would delete orphans that a program still uses.
         state.put_session(
             session,
             Session { label: "".into(), last_seen: ClusterTime(0), first_outstanding: Sequence(0), kept: 0 },
@@ -81,12 +73,11 @@ impl Shadow {
         }
     }
 
-    /// Add a granted inode. An inode that the shadow has already stays as it is, because it may have queued changes.
+    /// An inode that the shadow has already stays as it is, because it may have queued changes.
     fn add_image(&mut self, Image { ino, inode, names, xattrs, data, locks }: Image) {
         if self.holds(ino) {
             return;
         }
-        // An inode that is no directory has 0 entries too.
         if inode.entries() == 0 {
             self.complete.insert(ino);
         }
@@ -109,22 +100,18 @@ impl Shadow {
         }
     }
 
-    /// The session that has borrowed the inodes.
     pub fn session(&self) -> SessionId {
         self.session
     }
 
-    /// Whether this inode is in the shadow.
     pub fn holds(&self, ino: Ino) -> bool {
         self.state.inodes.contains(&ino)
     }
 
-    /// The number of inodes in the shadow.
     pub fn inodes(&self) -> usize {
         self.state.inodes.len()
     }
 
-    /// All inodes in the shadow.
     pub fn held(&self) -> Vec<Ino> {
         self.state.inodes.iter().map(|(ino, _)| *ino).collect()
     }
@@ -136,8 +123,8 @@ impl Shadow {
 
     /// Whether the delegation has grown so large that it should be returned.
     pub fn is_full(&self) -> bool {
-        // `DELEGATED_INODES_MAX` limits the borrowed inodes together with all directories above them. The shadow cannot
-        // count those directories, so a quarter of the limit is left for them.
+        // The limit includes the directories above the borrowed inodes. The shadow cannot count those, so a quarter is
+        // left for them.
         let has_many_inodes = self.inodes() > DELEGATED_INODES_MAX / 4 * 3;
         let items = self.state.extents.len().saturating_add(self.known_names.len());
         let bytes = items.saturating_mul(ITEM_BYTES).saturating_add(self.xattr_bytes);
@@ -149,14 +136,13 @@ impl Shadow {
         self.state.uses(command)
     }
 
-    /// Whether a command uses an inode of the shadow. If such a command is sent without being queued, the cluster
-    /// refuses it until the delegation has ended.
+    /// If such a command is sent without being queued, the cluster refuses it until the delegation has ended.
     pub fn is_used_by(&self, command: &Command) -> bool {
         self.state.uses(command).into_iter().any(|ino| self.holds(ino))
     }
 
-    /// Record that this name was free at some time after its directory was granted. No other client can have created
-    /// the name since then, because only the holder changes a borrowed directory.
+    /// Record that this name was free at some time after its directory was granted. Only the borrower can have created
+    /// it since.
     pub fn note_free(&mut self, parent: Ino, name: &Name) {
         self.mark_name_known(parent, name);
     }

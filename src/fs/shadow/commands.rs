@@ -1,13 +1,7 @@
-//! Executing a command on the shadow, so that a mount with write-behind can reply before the cluster has the command.
+//! Executing a command on the shadow.
 //!
-//! The cluster delegates some inodes to such a mount, which then queues its changes of them. The mount's
-//! [shadow](super) is a state with only the delegated inodes, on which the mount runs the real state machine. The
-//! cluster also reserves a range of inode numbers for the mount (`numbers`), from which the shadow numbers the inodes
-//! that it creates.
-//!
-//! The mount first calls [`Shadow::plan`]. For example, the plan for creating `/a/f` may say that the shadow lacks
-//! `/a`, and does not know what is at the name `f`. The mount fetches both, and asks again. Once the plan is
-//! [`Plan::Ready`], [`Shadow::execute`] returns the reply for the program, and the [`Change`] to queue for the cluster.
+//! The mount calls [`Shadow::plan`], fetches what the shadow lacks, and asks again. Once the plan is [`Plan::Ready`],
+//! it calls [`Shadow::execute`].
 
 use super::borrowed::{ITEM_BYTES, Shadow};
 use super::status::Above;
@@ -20,11 +14,8 @@ use crate::{Change, Command, Credentials, Ino, Location, Name, Refusal, Reply, T
 /// Whether a shadow can execute a command.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// The shadow can execute the command.
-    ///
-    /// `file` is the file that may get a new version from the command. The caller needs that to pack queued changes
-    /// into log entries. A version is the index of an entry, and no two files may have the same version. So one entry
-    /// must not give new versions to two files.
+    /// `file` may get a new version from the command. The caller must not pack changes that give new versions to two
+    /// files into one entry.
     Ready { file: Option<Ino> },
     /// The shadow first needs these inodes, and must learn what is at these names. If both lists are empty, it needs
     /// numbers for new inodes.
@@ -34,7 +25,6 @@ pub enum Plan {
 }
 
 impl Shadow {
-    /// Whether the shadow can execute a command, or what it needs first.
     pub fn plan(&self, command: &Command) -> Plan {
         if !self.may_queue(command) {
             return Plan::Never;
@@ -55,15 +45,11 @@ impl Shadow {
     /// Whether the command may be queued once the shadow has all that it uses.
     fn may_queue(&self, command: &Command) -> bool {
         let Some(queueing) = command.queueing() else { return false };
-        // A *scoped* certificate limits the mount to one directory. A file without a name has no path that shows it to
-        // be in that directory. So a node permits access to the file only after it has seen the mount use the file, and
-        // the node would not see a queued creation.
         let node_must_see_it = self.is_scoped && matches!(queueing.exception, Some(Exception::ScopedCertificate));
         let may_be_refused = match self.above {
             Above::Nothing => false,
-            // The shadow does not check quotas. Instead, the delegation reserves enough of each quota for the data in
-            // the queue. A command that may need more, such as a link, cannot be queued. That includes all commands
-            // that a folder may refuse.
+            // The shadow does not check quotas. The commands that may exceed a reserve include all that a folder may
+            // refuse.
             Above::Quota => queueing.may_exceed_reserve,
             Above::Folder => self.state.may_be_refused_by_folder(command),
         };
@@ -92,12 +78,11 @@ impl Shadow {
             clock: time,
             session: self.session,
             credentials,
-            // The shadow never reads contents, so it does not matter where the data will be in the entry's body.
+            // The shadow never reads contents.
             body_offset: 0,
             made,
         };
-        // A command records events for `keelfs watch`, but nobody watches a shadow. While the events are marked as
-        // incomplete, none are recorded, which saves the search for their paths.
+        // Nobody watches a shadow. Marking the events as incomplete saves the search for their paths.
         self.state.events = Events::default();
         self.state.events.is_incomplete = true;
         let reply = self.state.execute(&entry, command)?;
@@ -110,8 +95,8 @@ impl Shadow {
     /// The wall time for a command: `wanted`, adjusted to a time that the cluster will accept.
     fn time_for(&self, command: &Command, wanted: Timestamp) -> Timestamp {
         let mut time = self.state.next_wall(wanted);
-        // Mounts recognize newer attributes by their ctime, so the cluster refuses a queued change whose time equals
-        // the ctime of an inode that the change uses. Such times occur after a clock was set back, and are skipped.
+        // The cluster refuses a queued change whose time equals the ctime of an inode that it uses. Such times occur
+        // after a clock was set back.
         let used = self.state.uses(command);
         while used.iter().any(|ino| self.state.inodes.get(ino).is_some_and(|inode| inode.ctime == time)) {
             time = time.after(1);
@@ -119,20 +104,16 @@ impl Shadow {
         time
     }
 
-    /// Update what the shadow keeps beside its state, after a command has succeeded. `made` is the inode that the
-    /// command has created.
+    /// Update what the shadow keeps beside its state, after a command has succeeded.
     fn record_effects(&mut self, command: &Command, made: Option<Ino>) {
-        // The shadow may have only some dentries of a directory, so a missing dentry usually means "unknown". For a
-        // name that the command has removed, it must mean "free".
+        // For a name that the command has removed, a missing dentry must mean "free", and not "unknown".
         for (parent, name) in names_in(command) {
             self.mark_name_known(parent, name);
         }
         if let Some(ino) = made {
-            // The number is used up. A new inode has no entries, so the shadow knows all of them.
             self.numbers.next();
             self.complete.insert(ino);
         }
-        // This estimate of memory helps to decide when the shadow is so large that its inodes should be returned.
         if let Command::SetXattr { value, .. } = command {
             self.xattr_bytes = self.xattr_bytes.saturating_add(value.len()).saturating_add(ITEM_BYTES);
         }

@@ -1,12 +1,10 @@
 //! Lets a mount compute the result of a change without asking the cluster.
 //!
-//! A mount with write-behind *borrows* inodes from the cluster, changes them in memory, and sends the changes later. So
-//! the mount must return the result of a change before the cluster has executed it. To find that result, the mount
-//! executes the change on its *shadow*: a [`State`](crate::State) with only the borrowed inodes. In this way the rules
-//! of the file system need no second implementation. For example:
+//! A borrower must return the result of a change before the cluster has executed it. So it executes the change on its
+//! *shadow*: a [`State`](crate::State) with only the borrowed inodes. In this way the rules of the file system need no
+//! second implementation. For example:
 //!
-//! 1. A program creates `/a/f`. [`Shadow::plan`] says that the shadow lacks `/a`. So the mount sends a *grant*, the log
-//!    entry by which it borrows inodes.
+//! 1. A program creates `/a/f`. [`Shadow::plan`] says that the shadow lacks `/a`, so the mount sends a grant.
 //! 2. The node responds with a [`DelegationStatus`] that has a copy of the inode `/a`, its [`Image`]. [`Shadow::take`]
 //!    adds the image.
 //! 3. An image does not list the entries of its directory. So the mount looks up `f` in the cluster, and tells the
@@ -16,9 +14,6 @@
 //! The shadow's results are those that the cluster will have, except that versions, change indexes and fencing tokens
 //! are provisional. These follow from the index of the change's log entry, which does not exist yet. The shadow's
 //! values are lower than the final ones.
-//!
-//! [`status`] is what the node sends, and [`borrowed`] is what the shadow keeps of it. [`commands`] executes commands
-//! on the shadow, and [`queries`] answers queries from it.
 
 mod borrowed;
 mod commands;

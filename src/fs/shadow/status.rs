@@ -1,10 +1,5 @@
-//! What a node tells a mount with write-behind about its *delegation*: the inodes that the mount, their *holder*, may
-//! change without asking the cluster. The holder puts these changes into a *queue*, and sends them later as entries for
-//! the log.
-//!
-//! For example, a mount wants to change `/a`. It sends a *grant*, a log entry that adds `/a` to its delegation. The
-//! node responds with a [`DelegationStatus`] that has an [`Image`] of `/a`: a copy of its metadata. From such images
-//! the mount builds its [shadow](super), the partial copy of the state on which it executes its changes.
+//! What a node tells a borrower about its delegation, and the images from which the borrower builds its
+//! [shadow](super).
 
 use crate::state::State;
 use crate::state::inode::Inode;
@@ -20,40 +15,33 @@ use std::ops::Range;
 /// The status of a session's delegation after its latest entry. A node sends it in response to queued entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelegationStatus {
-    /// The id of the delegation. `None` if the session has no delegation.
     pub delegation: Option<LogIndex>,
-    /// If the session has a delegation: why the holder is asked to return it, or `None` if the holder may keep it.
-    ///
-    /// If the session has none: why no delegation may begin now, or `None`. `Cause::View` means that a snapshot or a
-    /// backup is about to capture the tree. The captured tree must contain all queued changes, so the capture waits
-    /// until the delegations have ended.
+    /// Why the borrower is asked to return its delegation, or, if it has none, why none may begin now.
     pub recalled: Option<Cause>,
-    /// The leader's wall clock when it gave the latest entry of the session's queue its timestamp.
-    ///
-    /// The holder sets the times of the files that it changes, and cannot ask the leader each time. So the holder
-    /// estimates the leader's clock from `clock` and `answered`.
+    /// The leader's wall clock when it stamped the latest entry of the queue. The borrower sets the times of changed
+    /// files itself, and so estimates that wall clock from `clock` and `answered`.
     pub clock: Timestamp,
     /// The leader's wall clock when it responded. `None` if the leader is of an earlier release. Such releases must
     /// still be able to decode the status, so this field is sent separately, in the body of the response.
     #[serde(skip)]
     pub answered: Option<Timestamp>,
-    /// The images of those inodes that the latest grant has asked for, and that the session has got.
+    /// The inodes that the latest grant has got.
     pub images: Vec<Image>,
     /// The format, the applied index and the wall time of the node's state.
     pub(super) format: u32,
     pub(super) applied: LogIndex,
     pub(super) wall: Timestamp,
-    /// The unused inode numbers that the cluster has reserved for the inodes that the session creates.
+    /// The unused inode numbers that are reserved for the session.
     pub(super) numbers: Range<u64>,
     pub(super) above: Above,
-    /// The holder has a scoped certificate.
+    /// The borrower has a scoped certificate.
     pub(super) is_scoped: bool,
 }
 
 /// What is at or above a delegated inode, and may refuse commands. The shadow cannot see that itself.
 ///
 /// Earlier releases decode this as a `bool`, which covers the first two variants. They never get the third: it exists
-/// from format 18 on, and a holder must know the format.
+/// from format 18 on, and a borrower must know the format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Above {
     #[default]
@@ -69,7 +57,6 @@ pub(super) enum Above {
 pub struct Image {
     pub ino: Ino,
     pub(super) inode: Inode,
-    /// The directory, the name and the dentry of each name of the inode.
     pub(super) names: Vec<(Ino, Name, Dentry)>,
     pub(super) xattrs: Vec<(Bytes, Bytes)>,
     /// The offset and the length of each range that is no hole.
@@ -78,7 +65,7 @@ pub struct Image {
 }
 
 impl State {
-    /// The status of a session's delegation. `asked` are the inodes of the session's latest grant.
+    /// `asked` are the inodes of the session's latest grant.
     pub fn delegation_status(&self, session: SessionId, asked: &[Ino]) -> DelegationStatus {
         let delegations = &self.delegations;
         let (Some(delegation), Some(queue)) = (delegations.active.get(&session), delegations.queues.get(&session))
@@ -86,7 +73,6 @@ impl State {
             let recalled = delegations.is_view_waiting().then_some(Cause::View);
             return DelegationStatus { recalled, ..DelegationStatus::default() };
         };
-        // A grant ignores all but the first `GRANT_INODES_MAX` inodes that it asks for, and may not get all of those.
         let granted: BTreeSet<Ino> =
             asked.iter().copied().take(GRANT_INODES_MAX).filter(|ino| delegations.holds(session, *ino)).collect();
         let above = if !delegation.quotas.is_empty() {
@@ -111,14 +97,12 @@ impl State {
         }
     }
 
-    /// The image of an inode. If the client has a scoped certificate, `root` is the directory to which it is
-    /// restricted. The client sees that directory as [`Ino::ROOT`].
+    /// `root` is the directory of a scoped certificate, which the client sees as [`Ino::ROOT`].
     fn image(&self, ino: Ino, root: Option<Ino>) -> Option<Image> {
         let inode = self.inodes.get(&ino)?.clone();
         let has_no_holes = inode.allocated() == inode.size();
         let data = if has_no_holes {
-            // The shadow needs only to tell data from holes. So a file without holes is described by one range, however
-            // many extents it has. A length has only 32 bits, so a file of 4 GiB or more needs several ranges.
+            // The shadow needs only to tell data from holes, so the ranges are as long as 32 bits allow.
             let length = |at| u32::try_from(inode.size().saturating_sub(at)).unwrap_or(u32::MAX);
             (0..inode.size()).step_by(u32::MAX as usize).map(|at| (at, length(at))).collect()
         } else {

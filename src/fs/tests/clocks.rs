@@ -1,4 +1,4 @@
-//! The times of files while a leader's clock is wrong, and after its correction.
+//! The times of files while a leader's wall clock is wrong, and after its correction.
 
 use super::*;
 

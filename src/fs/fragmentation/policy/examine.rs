@@ -1,11 +1,4 @@
-//! Decides whether a part of a file is worth defragmenting, and which of its data to copy.
-//!
-//! Each write stores its data as one *body* in the log, and a file consists of *extents* that refer to ranges of
-//! bodies. A *rewrite* copies some extents into one new body. A file is examined in *windows* of one mebibyte.
-//!
-//! A rewrite can gain in two ways. It can save disk space: if only 4 KiB of a body of 1 MiB are still in use, copying
-//! them frees the whole body. And it can *join* adjacent extents into one. So the extents of a window are grouped by
-//! their bodies, and each group gets a [`Tally`] of its bytes, its saved space and its joins. [`choose`] then picks the
+//! Groups the extents of a window by their bodies, and gives each group a [`Tally`], from which [`choose`] picks the
 //! groups to rewrite.
 
 use super::rules::{Choice, FileActivity, Tally, choose};
@@ -22,19 +15,16 @@ const RECORD_BYTES: i64 = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpareCapacity {
     Plenty,
-    /// Snapshots may take no more memory. Replacing an extent that a snapshot shares takes memory, so the bodies of
-    /// snapshots are not rewritten.
+    /// Replacing an extent that a snapshot shares takes memory, so the bodies of snapshots are not rewritten.
     NoMemory,
     /// The disks are nearly full, so a body is rewritten only if that frees the body at once.
     NoSpace,
 }
 
-/// Decides what to rewrite in one state.
 pub struct RewritePolicy<'a> {
     pub state: &'a State,
-    /// Returns the length of a body, or `None` if the body cannot be read.
+    /// Returns `None` if the body cannot be read.
     pub body_length: &'a dyn Fn(LogIndex) -> Option<u32>,
-    /// What the cluster can afford now.
     pub room: SpareCapacity,
     /// The index of an entry from a while ago. A file is *idle* if it was not written after that entry.
     pub rested: LogIndex,
@@ -42,10 +32,9 @@ pub struct RewritePolicy<'a> {
     pub is_eager: bool,
 }
 
-/// The rewrites for a window that is worth them.
 pub struct FragmentedWindow {
     pub rewrites: Vec<Rewrite>,
-    /// The [gain](Tally::gain), which is the saved space plus the worth of the joins, in percent of the copied bytes.
+    /// The [gain](Tally::gain), in percent of the copied bytes.
     pub gain_percent: i64,
     /// The file is not idle.
     pub is_busy: bool,
@@ -54,13 +43,9 @@ pub struct FragmentedWindow {
 }
 
 impl RewritePolicy<'_> {
-    /// Whether the file is a copy that a running restore has built, at or below a hidden name. Such a copy is not
-    /// rewritten until the restore has ended.
-    ///
-    /// A restore leaves a live file in place if the copy has the same data. In the formats before
-    /// format 13, it finds that out by comparing their extents, so a rewritten copy would look changed.
+    /// A copy that a running restore has built is not rewritten. Before format 13, a merge compares extents, so a
+    /// rewritten copy would look changed.
     pub(crate) fn is_being_restored(&self, ino: Ino) -> bool {
-        // The name of the file, and the names of all directories above it.
         let mut names = self.state.derived.upwards(ino).filter_map(|at| self.state.links_of(at).next());
         names.any(|(_, name)| name.as_bytes().starts_with(RestoreStep::HIDDEN.as_bytes()))
     }
@@ -69,7 +54,7 @@ impl RewritePolicy<'_> {
         self.state.inodes.get(&ino).is_none_or(|inode| inode.version <= self.rested)
     }
 
-    /// The rewrites for a window. `None` if the window is not worth a rewrite, even once its file is idle.
+    /// `None` if the window is not worth a rewrite, even once its file is idle.
     pub(crate) fn examine(&self, Window { ino, start }: Window) -> Option<FragmentedWindow> {
         let within = self.state.extents.range((ino, start)..(ino, start.saturating_add(WINDOW_BYTES)));
         let mut extents: Vec<CopiedExtent> = within.map(|((_, offset), extent)| copied(*offset, extent)).collect();
@@ -81,11 +66,9 @@ impl RewritePolicy<'_> {
         let groups = self.groups(&extents);
         let activity = if self.is_idle(ino) { FileActivity::Idle } else { FileActivity::Busy };
         let choice_now = choose(&groups, activity);
-        // A window that is not worth a rewrite now may be worth one once its file is idle.
         let needs_idle_file = choice_now.is_none();
         let Choice { staying, rewritten } = choice_now.or_else(|| choose(&groups, FileActivity::Idle))?;
 
-        // `staying` counts the groups at the start of the list that stay in place. `rewritten` is the sum of the rest.
         let chosen: BTreeMap<LogIndex, Tally> = groups.into_iter().skip(staying).collect();
         extents.retain(|extent| chosen.contains_key(&extent.index));
         // Extents are never empty, so the divisor is not 0.
@@ -108,10 +91,7 @@ impl RewritePolicy<'_> {
         })
     }
 
-    /// Group the extents by their bodies, and leave out the bodies that must stay.
-    ///
-    /// A rewrite takes a *tail* of the list: the groups from some position to the end. So the worst candidates come
-    /// first: the groups whose rewrite would cost space, and then those with the most bytes.
+    /// The groups in their order, without the bodies that must stay.
     fn groups(&self, extents: &[CopiedExtent]) -> Vec<(LogIndex, Tally)> {
         let mut by_body = BTreeMap::<LogIndex, Tally>::new();
         for extent in extents {
@@ -127,8 +107,7 @@ impl RewritePolicy<'_> {
         groups
     }
 
-    /// Complete the tally for the extents of one body. `None` if the body must stay, because it cannot be read, or
-    /// because the spare capacity does not allow its rewrite.
+    /// `None` if the body cannot be read, or the spare capacity does not allow its rewrite.
     fn with_saved_bytes(&self, index: LogIndex, group: Tally) -> Option<Tally> {
         let stored = i64::from((self.body_length)(index)?).saturating_add(RECORD_BYTES);
         // The bytes of all extents that use the body, in any window and any file.
@@ -145,23 +124,20 @@ impl RewritePolicy<'_> {
         }
 
         // Rewriting all extents that use the body would write `used` bytes, and free `freed` bytes. Each group gets a
-        // share of the difference, in proportion to its bytes. For example, `stored` is 100 KiB, `used` is 60 KiB, and
-        // this group has 30 KiB. It saves (100 - 60) / 2 = 20 KiB, or (0 - 60) / 2 = -30 KiB if nothing is freed.
+        // share of the difference, in proportion to its bytes.
         let freed = if self.is_in_manual_snapshot(index) { 0 } else { stored };
         let saved = freed.saturating_sub(used).saturating_mul(group.bytes).checked_div(used)?;
         Some(Tally { largest: group.bytes, saved, is_in_snapshot, ..group })
     }
 
-    /// A manual snapshot may keep a body forever. A scheduled one does not, because it is deleted automatically.
     fn is_in_manual_snapshot(&self, body: LogIndex) -> bool {
         let mut manual = self.state.snapshots.all().iter().filter(|snapshot| snapshot.record.schedule.is_none());
         manual.any(|snapshot| snapshot.tree.derived.bodies.contains_key(&body))
     }
 }
 
-/// Count the joins of the groups. Two adjacent extents are joined if the groups of both are rewritten. A rewrite takes
-/// a tail of the list, so if it takes the earlier of the two groups, it takes the later one too. The join therefore
-/// counts for the earlier group.
+/// Two adjacent extents are joined if the groups of both are rewritten. A tail with the earlier group has the later one
+/// too, so the join counts for the earlier group.
 fn count_joins(groups: &mut [(LogIndex, Tally)], extents: &[CopiedExtent]) {
     let positions: BTreeMap<LogIndex, usize> = groups.iter().map(|(index, _)| *index).zip(0..).collect();
     let neighbours = extents.iter().zip(extents.iter().skip(1));

@@ -1,10 +1,4 @@
-//! The units of defragmentation: windows and rewrites.
-//!
-//! Each write makes an extent, which points into the *body* (the data) of the write's log entry. Many small writes thus
-//! leave many extents. And a body keeps all its disk space while any extent points into it, even if its other bytes are
-//! *dead*: no longer used by any file. A *rewrite* is the command that mends both, by copying some extents into one new
-//! body. A body has at most one mebibyte, and a file is examined in *windows* of that size. [`policy`](super) decides
-//! which extents of a window are worth a rewrite.
+//! The units of defragmentation: windows, which have the size of the largest body, and the commands that rewrite them.
 
 use crate::state::records::Extent;
 use crate::{CopiedExtent, Ino, Rewrite};
@@ -22,20 +16,17 @@ pub struct Window {
 }
 
 impl Window {
-    /// The window of an extent that starts at this offset.
     pub(crate) fn at(ino: Ino, offset: u64) -> Window {
         Window { ino, start: offset.saturating_sub(offset % WINDOW_BYTES) }
     }
 }
 
-/// An extent that begins at the file offset `start`, in the form in which a rewrite names it. Its data is at `offset`
-/// in the body of the log entry `index`.
 pub(crate) fn copied(start: u64, &Extent { length, index, offset }: &Extent) -> CopiedExtent {
     CopiedExtent { start, length, index, offset }
 }
 
-/// Pack extents of one file into as many commands as their number and their bytes need. No extent is split between two
-/// commands, because the first command would leave the old body partly dead, and so fragmented.
+/// Pack extents of one file into commands. No extent is split between two commands, because the first would leave the
+/// old body partly dead, and so fragmented.
 pub(crate) fn commands(ino: Ino, extents: impl IntoIterator<Item = CopiedExtent>) -> Vec<Rewrite> {
     let mut rewrites = Vec::<Rewrite>::new();
     // The bytes of the last command, including the extent that is being added.
