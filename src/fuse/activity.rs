@@ -1,8 +1,5 @@
-//! Counts what a mount does, for monitoring: requests of the kernel by type, and those that failed because of the
-//! cluster.
-//!
-//! Two kinds of calls are not counted: those that the kernel answers by itself, and those that the mount answers
-//! without starting a task, such as `release`.
+//! Counts the kernel's requests and their failures, for monitoring. Requests that the mount answers without a task,
+//! such as `release`, are not counted.
 
 use crate::abi::wire;
 use fuser::{Errno, Request};
@@ -11,8 +8,8 @@ use keelfs_proxy::{Proxy, WriteBehindStatus};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
-/// The names of the types of requests. The index is the kernel's number of the type (linux/fuse.h), so the list needs a
-/// place for every number. A type that is not reported has an empty name.
+/// The names of the types of requests, indexed by the kernel's number (linux/fuse.h). A type that is not reported has
+/// an empty name.
 const OPERATIONS: &[&str] = &[
     "",
     "lookup",
@@ -69,20 +66,17 @@ const OPERATIONS: &[&str] = &[
     "statx",
 ];
 const RENAME: u32 = 12;
-/// A rename with flags, which is counted as a [`RENAME`].
 const RENAME2: u32 = 45;
 
-/// The errors that show a problem of the cluster, with their names. Without a majority, queries fail with `ETIMEDOUT`,
-/// and changes with `EROFS`.
+/// The errors that show a problem of the cluster. Without a majority, queries fail with `ETIMEDOUT`, and changes with
+/// `EROFS`.
 const FAILURES: [(Errno, &str); 3] = [(Errno::ETIMEDOUT, "ETIMEDOUT"), (Errno::EROFS, "EROFS"), (Errno::EIO, "EIO")];
 
-/// The counters of one mount.
 pub struct Activity {
-    /// A histogram of durations for each of the [`OPERATIONS`].
     requests: Timings,
     /// A count for each of the [`FAILURES`].
     failures: [AtomicU64; FAILURES.len()],
-    /// The source of the counters of write-behind. `None` only in the default value, which belongs to no mount.
+    /// `None` only in the default value, which belongs to no mount.
     proxy: Option<Proxy>,
 }
 
@@ -117,7 +111,7 @@ impl Activity {
         self.proxy.as_ref().map(Proxy::write_behind_status).unwrap_or_default()
     }
 
-    /// Count a request that has ended. Call this before the reply, so that a program finds its own requests counted.
+    /// Call this before the reply, so that a program finds its own requests counted.
     pub fn end<T>(&self, begun: Begun, outcome: &Result<T, Errno>) {
         self.requests.record(begun.operation, begun.at.elapsed());
         if let Err(errno) = outcome

@@ -1,16 +1,14 @@
 //! Keeps the process of a mount within the memory that the manual promises: 1.25 times the mount option `memory=`, plus
 //! 128 MiB.
 //!
-//! The proxy's cache limits the size of the answers that it stores to `memory=`, but the process holds more than these
-//! answers. Suppose that a program reads many small files and then a large one. The large file fills the cache, and the
-//! process still has:
+//! The proxy's cache limits its answers to `memory=`, but the process also has:
 //!
-//! * the gaps that the small answers have left in the heap, in which no piece of a large file fits;
+//! * the gaps that small answers have left in the heap, in which no piece of a large file fits;
 //! * the cache's table, which never shrinks;
-//! * what the mount records about each inode that the kernel knows.
+//! * a record of each inode that the kernel knows.
 //!
 //! The size of the gaps depends on the allocator, and on the order of the requests. So the mount measures its process.
-//! At the limit, it returns free pages to the system, and shrinks the cache. The cache grows again when there is room.
+//! At the limit, it returns free pages to the system, and shrinks the cache.
 //!
 //! Cost: returning the pages pauses the mount, for about 30 ms with the default `memory=`.
 
@@ -26,12 +24,10 @@ const FIXED_BYTES: u64 = 80 << 20;
 const INODE_BYTES: u64 = 700;
 /// The cache shrinks by at least `memory=` divided by this number at a time.
 const SHRINK_STEPS: u64 = 32;
-/// The least time between two measurements of the process.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(5);
-/// A cache that was shrunk may grow again only this long after its limit was last set.
+/// The cache may grow again only this long after its limit was last set.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Adjusts the limit of the cache to the memory that the process uses.
 pub struct MemoryLimit {
     /// The mount option `memory`.
     cache_bytes_max: u64,
@@ -41,9 +37,7 @@ pub struct MemoryLimit {
 struct LimitState {
     /// The present limit of the cache.
     cache_bytes: u64,
-    /// When the process was last measured.
     measured: Instant,
-    /// When `cache_bytes` was last set.
     adjusted: Instant,
 }
 
@@ -59,10 +53,9 @@ impl MemoryLimit {
         MemoryLimit { cache_bytes_max, state: Mutex::new(state) }
     }
 
-    /// Shrink or grow the cache, if that is due. Call this after each request; no timer is needed, because an idle
-    /// mount does not grow. The call may block, so make it on a thread that the runtime's tasks do not need.
+    /// Call this after each request; no timer is needed, because an idle mount does not grow. The call may block, so
+    /// make it on a thread that the runtime's tasks do not need.
     pub fn enforce(&self, mounted: &Mounted) {
-        // If the mutex is taken, another thread is doing this work already.
         let Some(mut state) = self.state.try_lock() else { return };
         let now = Instant::now();
         if now < state.measured + MEASURE_INTERVAL {
@@ -73,17 +66,16 @@ impl MemoryLimit {
         let process_limit = self.process_bytes_max(mounted);
         let Some(adjustment) = self.due_adjustment(&state, process_limit, now) else { return };
 
-        // Return the free pages before measuring again, so that they do not count against the cache.
+        // Free pages must not count against the cache.
         return_free_pages();
         let fitting = self.fitting_cache_bytes(state.cache_bytes, process_limit);
         match adjustment {
             Adjustment::Shrink => {
-                // Shrink by one step even if returning the pages was enough. Programs that keep reading would make the
-                // mount take those pages again at once, and reach the limit again and again.
+                // Shrink by one step even if returning the pages was enough. Programs that keep reading would otherwise
+                // reach the limit again at once.
                 let one_step_smaller = state.cache_bytes - self.cache_bytes_max / SHRINK_STEPS;
                 state.cache_bytes = fitting.min(one_step_smaller).max(self.cache_bytes_min());
                 mounted.proxy.resize_cache(state.cache_bytes);
-                // Also return the pages of the answers that the cache has just evicted.
                 return_free_pages();
             }
             Adjustment::Grow => {
@@ -106,12 +98,9 @@ impl MemoryLimit {
         }
     }
 
-    /// The most memory that the process may have.
-    ///
-    /// The mount needs a record of each inode in the kernel's cache. It allows a number of inodes in proportion to
-    /// `memory=`, and asks the kernel to forget the *excess*. Before Linux 6.18 it cannot ask for that, and the excess
-    /// can be so large that no shrinking of the proxy's cache would make up for it. So the memory for the excess is
-    /// added to the limit.
+    /// The mount allows a number of inodes in proportion to `memory=`, and asks the kernel to forget the excess. Before
+    /// Linux 6.18 it cannot ask, and no shrinking of the cache may make up for the excess. So the memory for the excess
+    /// is added to the limit.
     fn process_bytes_max(&self, mounted: &Mounted) -> u64 {
         let excess_inodes = mounted.files.handles().excess_inodes() as u64;
         let beside_cache = self.cache_bytes_max / 4 + FIXED_BYTES + excess_inodes * INODE_BYTES;
@@ -122,11 +111,10 @@ impl MemoryLimit {
     /// distance, each further read would reach the limit again.
     fn fitting_cache_bytes(&self, cache_bytes: u64, process_limit: u64) -> u64 {
         let target = process_limit - self.cache_bytes_max / 8;
-        // The present size, plus what the process is below the target, or minus what it is above.
         cache_bytes.saturating_add(target).saturating_sub(resident_bytes())
     }
 
-    /// The smallest size of the cache. Reading ahead needs this much.
+    /// Reading ahead needs this much.
     fn cache_bytes_min(&self) -> u64 {
         self.cache_bytes_max / 4
     }
@@ -141,7 +129,7 @@ fn resident_bytes() -> u64 {
     resident.saturating_sub(of_files) * page_bytes() as u64
 }
 
-/// Return the free pages of the heap to the system. By itself, glibc does that only at the top of a heap.
+/// By itself, glibc returns free pages only at the top of a heap.
 fn return_free_pages() {
     #[cfg(target_env = "gnu")]
     // SAFETY: the call has no preconditions.

@@ -1,8 +1,8 @@
 //! The tree as a directory of this machine, through FUSE. Only this module uses the crate fuser.
 //!
-//! Each request of the kernel runs in its own task. The task sends commands and queries to the *proxy*, this process's
-//! client of the cluster, and then replies. For example, `rm note` arrives in `requests`, becomes the command `Unlink`
-//! in `operations`, and is answered in `respond`.
+//! Each request of the kernel runs in its own task. The task sends commands and queries to the proxy, and then replies.
+//! For example, `rm note` arrives in `requests`, becomes the command `Unlink` in `operations`, and is answered in
+//! `respond`.
 //!
 //! Each layer uses only itself and the layers above it.
 //!

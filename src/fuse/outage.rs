@@ -1,15 +1,14 @@
-//! Detects an *outage*, the time during which a mount cannot reach a majority of the nodes, and keeps the answers that
-//! the mount gives meanwhile.
+//! Detects an *outage*, the time during which a mount cannot reach a majority, and keeps the answers that the mount
+//! gives meanwhile.
 //!
 //! With the mount option `hard`, calls wait until an outage is over. But `df` must still answer, and so must `ls -l` of
 //! the directory above the mount point. So the mount remembers the capacity, and the attributes of its root. During an
 //! outage, [`operations::waiting`](crate::operations::waiting) replies with these *last known* answers.
 //!
-//! A last known answer must not give a thread access that it has lost since. But the kernel uses the root's attributes
-//! to check whether a thread may enter the root, and the permissions in them may be outdated. So a thread that gets
-//! these attributes is marked as *unchecked* in that directory. The thread's next lookup or listing there waits for the
-//! majority, and the mount then checks the permissions again. The root of a bind mount, which can be any directory of
-//! the tree, is treated in the same way.
+//! The kernel uses the root's attributes to check whether a thread may enter the root, and the last known permissions
+//! may be outdated. So a thread that gets them is marked as *unchecked* in that directory. Its next lookup or listing
+//! there waits for the majority, and the mount then checks the permissions again. The root of a bind mount is treated
+//! in the same way.
 
 use crate::kernel_cache::expiring::Expiring;
 use bytes::Bytes;
@@ -24,10 +23,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The capacity is remembered by inode, because it differs below a quota. This is the limit on the number of inodes.
+/// The capacity is remembered by inode, because it differs below a quota.
 const CAPACITIES_MAX: usize = 1024;
-/// How long a thread stays marked as unchecked. The mark must last until the thread's lookup arrives, which may be only
-/// after the outage: before the lookup, the kernel may ask for the directory's ACL, and that needs the majority.
+/// The mark must last until the thread's lookup arrives, which may be only after the outage: the kernel may first ask
+/// for the directory's ACL, and that needs the majority.
 const UNCHECKED_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// If a thread sends a request within this time after a last known answer, both belong to one run of a tool like `df`.
 const TOOL_RUN_TIME: Duration = Duration::from_secs(1);
@@ -35,26 +34,21 @@ const TOOL_RUN_TIME: Duration = Duration::from_secs(1);
 /// A question about the extended attributes of the root.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RootXattr {
-    /// The list of all names.
     Names,
-    /// The value of the attribute with this name.
     Value(&'static str),
 }
 
-/// Detects outages, and keeps the last known answers.
 pub struct Outage {
     mount_point: PathBuf,
-    /// Whether there is an outage now.
     is_on: watch::Sender<bool>,
-    /// Held by the task that finds out whether there is a majority, so that only one such task runs.
+    /// Held by the one task that probes for a majority.
     probing: Arc<tokio::sync::Mutex<()>>,
-    /// The attributes of the root at the start of the mount. Newer ones are not kept here, but in the mount's record of
-    /// the kernel's inodes. These serve only while that record lacks the root.
+    /// The attributes of the root at the start. They serve only while the mount's record of the kernel's inodes lacks
+    /// the root.
     first_root: OnceLock<Attributes>,
     root_xattrs: Mutex<HashMap<RootXattr, Result<Bytes, Errno>>>,
-    /// The answers to `statfs`: the capacity of the disks, and the used space with the quota.
     capacities: Mutex<HashMap<Ino, (Capacity, Space)>>,
-    /// The marks of the unchecked threads, by directory and thread id.
+    /// By directory and thread id.
     unchecked: Mutex<Expiring<(Ino, u32), ()>>,
     /// The threads that have got a last known answer within [`TOOL_RUN_TIME`].
     answered: Mutex<Expiring<u32, ()>>,
@@ -74,8 +68,7 @@ impl Outage {
         })
     }
 
-    /// Call this when a request takes long. It starts a task that finds out whether the majority is lost, and if so,
-    /// keeps asking until the majority is back.
+    /// Call this when a request takes long. It starts a task that probes until a majority answers.
     pub fn suspect(self: &Arc<Self>, proxy: &Proxy) {
         let Ok(probing) = self.probing.clone().try_lock_owned() else { return };
         let outage = Arc::downgrade(self);
@@ -96,7 +89,6 @@ impl Outage {
         });
     }
 
-    /// Record whether there is an outage, and log its beginning and its end.
     fn set(&self, is_on: bool, suspected_at: Instant) {
         let path = self.mount_point.display();
         let was_on = self.is_on.send_replace(is_on);
@@ -115,15 +107,13 @@ impl Outage {
         *self.is_on.borrow()
     }
 
-    /// Wait until there is an outage.
     pub async fn begun(&self) {
-        // This fails only if the sender is dropped, which cannot happen while `self` is borrowed.
+        // The sender cannot be dropped while `self` is borrowed.
         let _ = self.is_on.subscribe().wait_for(|is_on| *is_on).await;
     }
 
-    /// Record that this thread has got a last known answer. A call normally gets such an answer only after it has
-    /// waited a while for the cluster. A tool such as `df` makes several calls, and with this record only the first
-    /// one waits.
+    /// A call gets a last known answer only after it has waited a while. A tool such as `df` makes several calls, and
+    /// with this record only the first one waits.
     pub(crate) fn note_answered(&self, tid: u32) {
         self.answered.lock().insert(tid, (), Instant::now() + TOOL_RUN_TIME);
     }
@@ -140,7 +130,6 @@ impl Outage {
         self.first_root.get().copied()
     }
 
-    /// Remember an answer about the root's extended attributes. "No such attribute" is an answer; other errors are not.
     pub(crate) fn note_root_xattr(&self, asked: RootXattr, answer: &Result<Bytes, Errno>) {
         if matches!(answer, Ok(_) | Err(Errno::NO_XATTR)) {
             self.root_xattrs.lock().insert(asked, answer.clone());
@@ -151,7 +140,6 @@ impl Outage {
         self.root_xattrs.lock().get(&asked).cloned()
     }
 
-    /// Remember an answer to `statfs`. At [`CAPACITIES_MAX`] inodes, only the answers for those inodes are updated.
     pub(crate) fn note_capacity(&self, ino: Ino, capacity: (Capacity, Space)) {
         let mut capacities = self.capacities.lock();
         if capacities.len() < CAPACITIES_MAX || capacities.contains_key(&ino) {
@@ -163,8 +151,7 @@ impl Outage {
         self.capacities.lock().get(&ino).copied()
     }
 
-    /// Mark this thread as unchecked in a directory. `false`: there is no space for the mark, so the thread must not
-    /// get the last known attributes.
+    /// `false`: there is no space for the mark, so the thread must not get the last known attributes.
     pub(crate) fn note_unchecked(&self, directory: Ino, tid: u32) -> bool {
         self.unchecked.lock().insert((directory, tid), (), Instant::now() + UNCHECKED_TIME)
     }
@@ -173,7 +160,6 @@ impl Outage {
         self.unchecked.lock().get(&(directory, tid)).is_some()
     }
 
-    /// Remove the thread's mark. Returns whether it had one.
     pub(crate) fn take_unchecked(&self, directory: Ino, tid: u32) -> bool {
         self.unchecked.lock().remove(&(directory, tid)).is_some()
     }

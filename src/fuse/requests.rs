@@ -51,21 +51,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// The arguments of `fcntl` and `flock`, as the kernel sends them.
 struct LockArguments {
     inode: INodeNo,
     handle: FileHandle,
     owner: LockOwner,
     pid: u32,
     range: LockRange,
-    /// `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
     kind: i32,
-    /// The caller waits for the lock.
     sleep: bool,
 }
 
 impl Adapter {
-    /// `fcntl` and `flock`.
     fn set_lock(&self, request: &Request, arguments: LockArguments, reply: ReplyEmpty) {
         let LockArguments { inode, handle, owner, pid, range, kind, sleep } = arguments;
         let mode = match translate::lock_mode(kind) {
@@ -73,13 +69,12 @@ impl Adapter {
             Err(errno) => return reply.error(errno),
         };
         let ino = self.mounted.ino(inode);
-        // An *alias* is the number of an inode in a snapshot. Nothing changes there, and nobody can get an exclusive
-        // lock. So a shared lock needs no record.
+        // Nobody can get an exclusive lock in a snapshot, so a shared lock needs no record.
         if is_alias(ino) {
             return if mode == LockMode::Exclusive { reply.error(Errno::EROFS) } else { reply.ok() };
         }
         let wait = sleep && mode != LockMode::Unlock;
-        // `is_claimed` says that the mount keeps the lock itself, instead of the cluster. The operation decides that.
+        // The operation decides on `is_claimed`.
         let lock = LockRequest { ino, handle: handle.0, owner, range, mode, pid, wait, is_claimed: false };
         self.lock(request, lock, reply);
     }
@@ -95,8 +90,6 @@ impl Adapter {
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        // `route` says under which parent the reply shows a directory to the kernel. The mount records that, to help
-        // the kernel follow when another mount moves the directory (see `kernel_cache::directory_nodes`).
         let reply = EntryReply { reply, route: Route::Name { parent } };
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
@@ -110,14 +103,11 @@ impl Adapter {
         });
     }
 
-    /// `fsync` and `fsyncdir`. They wait for the changes that write-behind has queued, and fail if changes were lost.
-    ///
     /// Without write-behind, every completed write is durable. The reply is then `ENOSYS`, which the kernel takes for a
     /// success, and it never asks again. At an `fsync` the kernel still writes mapped pages back, and reports their
     /// errors (fs/fuse/file.c, `fuse_fsync`).
     fn sync(&self, request: &Request, inode: INodeNo, handle: Option<u64>, reply: ReplyEmpty) {
-        // `losses` is `Some` if this mount uses write-behind, or if an earlier mount at this path did. The earlier
-        // mount counts too, because it may have queued or lost changes of the caller.
+        // An earlier mount at this path counts too, because it may have queued or lost changes of the caller.
         let involves_write_behind = self.mounted.fencing.losses().is_some();
         if !involves_write_behind {
             return reply.error(Errno::ENOSYS);
@@ -125,7 +115,6 @@ impl Adapter {
         self.run(request, NO_DATA, reply, |call| async move { call.sync(call.ino(inode), handle).await });
     }
 
-    /// `unlink` and `rmdir`.
     fn remove(&self, request: &Request, parent: INodeNo, name: &OsStr, removal: Removal, reply: ReplyEmpty) {
         let name = name.to_owned();
         if self.is_replay(request) {
@@ -144,7 +133,6 @@ impl Filesystem for Adapter {
         self.negotiate(config)
     }
 
-    /// The mount has ended. Close the files that are still open, and release all locks in the cluster.
     fn destroy(&self) {
         self.mounted.files.handles().close_all();
         for (ino, owner) in self.mounted.locks.all_released() {
@@ -174,7 +162,6 @@ impl Filesystem for Adapter {
         self.run(request, NO_DATA, reply, move |call| async move { call.lookup(call.ino(parent), &name).await });
     }
 
-    /// The kernel gives up this many of its references to an inode. It has got one with each reply to a lookup.
     fn forget(&self, _: &Request, inode: INodeNo, lookups: u64) {
         self.mounted.kernel.directory_nodes().forget(inode, lookups);
         self.mounted.files.handles().forget(self.mounted.ino(inode), lookups);
@@ -252,7 +239,6 @@ impl Filesystem for Adapter {
         self.run_change(request, NO_DATA, reply, move |call| async move {
             let from = translate::location(call.live_ino(parent).await?, &name)?;
             let to = translate::location(call.ino_to_change(new_parent).await?, &new_name)?;
-            // To track where the kernel has a moved directory, the mount needs the kernel's numbers of the parents.
             let nodes = RenameNodes { from: parent, to: new_parent };
             call.rename(from, to, translate::rename_options(flags)?, nodes).await
         });
@@ -305,7 +291,6 @@ impl Filesystem for Adapter {
             let flags = FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH;
             return reply.opened(FileHandle(answers::HANDLE), flags);
         }
-        // Nothing can be written in a snapshot (`is_alias`), or on a read-only mount.
         if is_writable(flags) && (is_alias(self.mounted.ino(inode)) || self.is_read_only()) {
             return reply.error(Errno::EROFS);
         }
@@ -321,8 +306,7 @@ impl Filesystem for Adapter {
     fn flush(&self, request: &Request, inode: INodeNo, _: FileHandle, owner: fuser::LockOwner, reply: ReplyEmpty) {
         let owners = self.mounted.locks.flushed(self.mounted.ino(inode), owner.0);
         if owners.is_empty() {
-            // No lock ends, so reply without a task. `self.polling` must hear of the request nevertheless: it counts a
-            // thread's consecutive requests, to decide whether to poll `/dev/fuse` for the next one, or to sleep.
+            // `self.polling` must also hear of a request that needs no task.
             reply.ok();
             return self.polling.count_and_poll(request.pid());
         }
@@ -341,14 +325,13 @@ impl Filesystem for Adapter {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        // The mount keeps no record of the files that the replay process opens.
         if handle.0 == answers::HANDLE {
             return reply.ok();
         }
         let ino = self.mounted.ino(inode);
 
-        // Programs that watch the tree get an event when a changed file is closed, so report the close to the cluster.
-        // If the file's changes are in the queue of write-behind, the report must follow them there.
+        // Watchers get an event when a changed file is closed. If the file's changes are in the queue of write-behind,
+        // the report must follow them there.
         if is_writable(flags) {
             let was_written = self.mounted.files.handles().take_written(ino);
             if was_written {
@@ -359,29 +342,25 @@ impl Filesystem for Adapter {
             }
         }
 
-        // Release the locks that end with the handle. That continues in the background.
         let owners = self.mounted.locks.released(ino, handle.0);
         if !owners.is_empty() {
             self.mounted.release(ino, owners);
         }
 
-        // Remove the records of the handle: who has opened it, whether it runs a program, and that the file is open.
         self.mounted.remove_open_file(ino, handle.0);
         self.mounted.files.handles().end_run(ino, flags.0);
         self.mounted.files.handles().close(ino);
         if !self.mounted.files.handles().is_open(ino) {
-            // If a killed `keelfs update --rename` has left this file behind, it is removed now.
             self.mounted.files.drafts().note_close(ino, &self.mounted.proxy, &self.mounted.runtime);
         }
 
         reply.ok();
-        // As in `flush`. But the kernel sends `release` by itself, so the request belongs to no thread.
+        // The kernel sends `release` by itself, so the request belongs to no thread.
         self.polling.count_and_poll(UNKNOWN_THREAD);
     }
 
     fn releasedir(&self, _: &Request, inode: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        // Another directory may have become the mount's root since the root was opened. So for a handle of the root,
-        // close the directory that was recorded at the open.
+        // Another directory may have become the mount's root since the open.
         let ino = self.mounted.root.closed(handle.0).unwrap_or(self.mounted.ino(inode));
         self.mounted.files.handles().close_directory(ino, handle.0);
         reply.ok();
@@ -412,16 +391,13 @@ impl Filesystem for Adapter {
         lock_owner: Option<fuser::LockOwner>,
         reply: ReplyData,
     ) {
-        // A *page read* fills the kernel's page cache, and not a buffer of the caller. It is the only kind of read
-        // without a lock owner (fs/fuse/file.c, `fuse_send_read`).
+        // Only a page read has no lock owner (fs/fuse/file.c, `fuse_send_read`).
         let is_page_read = lock_owner.is_none();
-        // The bytes that all reads fetch at a time are limited. `turn` is ready when this read fits into that limit.
         let turn = self.turn_to_read(size);
         self.run(request, NO_DATA, reply, move |call| {
             let from = Position { ino: call.ino(inode), offset };
-            // The kernel locks a page until the reply to its read. A notification that drops the page would block, so
-            // it first waits for the page reads that are recorded here. Record this one now, because its task may have
-            // to wait for its turn.
+            // The kernel locks a page until the reply to its read, so a notification that drops pages first waits for
+            // the recorded page reads. Record this one now, because its task may have to wait.
             let mut page_read = None;
             if is_page_read {
                 call.inodes().with(from.ino, |inode| inode.note_page_read(call.caller()));
@@ -446,14 +422,13 @@ impl Filesystem for Adapter {
         _: Option<fuser::LockOwner>,
         reply: ReplyWrite,
     ) {
-        // In a write-back, the kernel writes dirty pages of a mapping. Any other write comes from a system call.
         let is_write_back = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         let target = WriteAt::of(offset, flags.0, is_write_back);
         let keeps_setuid = !write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let work = |call: Call| {
             let ino = call.ino(inode);
-            // Writes and write-backs that overlap must reach the cluster in the order of their arrival. Tasks run in no
-            // order, so register the write before its task begins.
+            // Writes and write-backs that overlap must reach the cluster in the order of their arrival, so register the
+            // write before its task begins.
             let pending = target.register(call.mounted.files.overlay(), ino, data.len());
             let call = call.into_writer(keeps_setuid);
             let data = Bytes::copy_from_slice(data);
@@ -526,11 +501,8 @@ impl Filesystem for Adapter {
         if self.is_replay(request) {
             return self.run_replayed(request, reply, |replayed| replayed.get_attributes(inode));
         }
-        // Only a reply can lower the kernel's size of a file. So when a file has shrunk, a thread of the mount, the
-        // *refresher*, calls `statx` to get such a reply. The attributes for that reply are stored already.
-        //
-        // The reply must not need a task: the requests of programs wait for the refresher, and may have used up the
-        // limit of requests in flight.
+        // The reply to the refresher must not need a task: the requests of programs wait for the refresher, and may
+        // have used up the limit of requests in flight.
         if self.mounted.kernel.refresher().is_some_and(|refresher| refresher.tid == request.pid()) {
             let ino = self.mounted.ino(inode);
             let stored = self.mounted.kernel.inodes().with(ino, |inode| inode.size.refreshing).unwrap_or(None);
@@ -543,7 +515,6 @@ impl Filesystem for Adapter {
         self.run(request, NO_DATA, reply, move |call| async move { call.stat(inode, handle).await });
     }
 
-    /// Like `getattr`, with the birth time.
     fn statx(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
         self.run(request, NO_DATA, reply, move |call| async move { call.stat(inode, None).await });
     }
@@ -581,9 +552,8 @@ impl Filesystem for Adapter {
             mtime: mtime.map(translate::time_change),
         };
         let handle = handle.map(|handle| handle.0);
-        // With `kill_suid_gid`, the kernel asks to clear the setuid and setgid bits. It sets that flag for every change
-        // of the owner or group too. But for such a change, the state machine already clears the bits by a rule of its
-        // own, so the mount need not ask for that.
+        // The kernel also sets `kill_suid_gid` for every change of the owner or group. There the state machine clears
+        // the bits by a rule of its own.
         let sets_owner = uid.is_some() || gid.is_some();
         let keeps_setuid = !kill_suid_gid || sets_owner;
         self.run_change(request, NO_DATA, reply, move |call| async move {
@@ -621,7 +591,6 @@ impl Filesystem for Adapter {
     }
 
     fn getxattr(&self, request: &Request, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
-        // This attribute tells keelfs's own tools which cluster and directory the mount shows. It needs no query.
         if name == Origin::ATTRIBUTE {
             let origin = Origin::new(self.mounted.proxy.nodes(), &self.mounted.root.path, self.mounted.device);
             let value = serde_json::to_vec(&origin).map(Bytes::from).or(Err(Errno::EIO));
@@ -636,16 +605,12 @@ impl Filesystem for Adapter {
             let ino = self.mounted.ino(inode);
             return self.run_replayed(request, reply, move |replayed| async move { replayed.xattr(ino, &name).await });
         }
-        // A `chown` or `truncate` clears a file's *privileges*: its capabilities and setuid bits. The mount makes an
-        // exception for the thread that has just set them, because overlayfs copies a file in that order (see
-        // `operations::privileges`). The kernel reads the capabilities only before an ordinary `chown` or `truncate`,
-        // so this read ends the exception.
-        //
-        // End it outside the task: if the task failed to start, the kernel would still make the change.
+        // The kernel reads the capabilities only before an ordinary `chown` or `truncate`, so this read ends the
+        // exception for overlayfs (see `operations::privileges`). End it outside the task: if the task failed to start,
+        // the kernel would still make the change.
         if name.as_bytes() == CAPABILITIES {
             self.mounted.files.handles().replace_privilege_setter(self.mounted.ino(inode), None);
         }
-        // `size` is that of the caller's buffer. It counts as the request's data for the limit of requests in flight.
         self.run(request, size as usize, reply, move |call| async move { call.get_xattr(inode, &name).await });
     }
 
@@ -717,14 +682,12 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         let owner = LockOwner::Flock(owner.0);
-        // A `flock` covers the whole file.
         let range = LockRange { start: 0, end: u64::MAX };
         self.set_lock(request, LockArguments { inode, handle, owner, pid, range, kind, sleep }, reply);
     }
 
-    /// The caller of the request `id` has got a signal. That ends only a wait for a lock, because programs do not
-    /// expect `EINTR` from other calls on files. If the wait's handler is still running, and so may not have registered
-    /// the wait yet, fuser calls this again.
+    /// A signal ends only a wait for a lock, because programs do not expect `EINTR` from other calls on files. If the
+    /// wait's handler is still running, and so may not have registered the wait yet, fuser calls this again.
     fn interrupt(&self, _: &Request, id: RequestId) -> Result<(), Errno> {
         if let Some(signal) = self.lock_waits.lock().get(&id) {
             let _ = signal.set(());

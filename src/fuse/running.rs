@@ -1,4 +1,4 @@
-//! [`Mount`], the handle of a mount whose requests are being served, and the ways to end that mount.
+//! The handle of a mount that is being served, and the ways to end that mount.
 
 use crate::activity::Activity;
 use crate::adapter::Adapter;
@@ -10,17 +10,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How long an unmount waits until no process uses the mount any more, and how often it checks that.
+/// How long an unmount waits until no process uses the mount.
 const UNMOUNT_TIME: Duration = Duration::from_secs(3);
 const UNMOUNT_POLL: Duration = Duration::from_millis(10);
 
-/// Where this process has mounted the tree.
 #[derive(Clone)]
 pub(crate) struct MountedAt {
     pub path: PathBuf,
-    /// The kernel's device number of the mount, which tells it from another mount at the same path. `None`: this
-    /// process must not unmount anything at the path, because the mount is in another namespace, was not found in the
-    /// table of mounts, or was [abandoned](Mount::abandon).
+    /// Tells the mount from another mount at the same path. `None`: this process must not unmount anything at the path,
+    /// because the mount is in another namespace, was not found in the table of mounts, or was
+    /// [abandoned](Mount::abandon).
     pub device: Option<String>,
 }
 
@@ -40,7 +39,6 @@ impl MountedAt {
 
 enum Status {
     Serving,
-    /// The event loops have ended normally, because somebody has unmounted.
     Unmounted,
     Failed(String),
 }
@@ -60,7 +58,6 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// Start a thread that runs fuser's `event_loops`, which read the kernel's requests until the mount ends.
     pub(crate) fn start(
         at: MountedAt,
         event_loops: fuser::Session<Adapter>,
@@ -86,12 +83,12 @@ impl Mount {
         self.activity.clone()
     }
 
-    /// A handle that lists the fenced processes: those whose changes fail because they have lost a lock or changes.
+    /// A handle that lists the fenced processes.
     pub fn fences(&self) -> Fences {
         self.fences.clone()
     }
 
-    /// Wait until the mount has ended, whoever unmounted it. An error means that it ended by a failure.
+    /// Wait until the mount has ended, whoever unmounted it.
     pub fn ended(&self) -> impl Future<Output = Result<(), String>> + use<> {
         let mut status = self.status.clone();
         async move {
@@ -129,11 +126,10 @@ impl Mount {
         self.at.device = None;
     }
 
-    /// Unmount, unless the mount has ended already. Does not wait for the end.
+    /// Does not wait for the end of the mount.
     fn detach(&self) -> Result<(), MountError> {
-        // An unmount frees the device number. The kernel assigns the lowest free number, so a new mount at this path
-        // may have the same one, and would be mistaken for this mount. After a failure, however, the dead mount may
-        // still be in the kernel's table, and must be removed.
+        // An unmount frees the device number, so a new mount at this path may have the same one. After a failure,
+        // however, the dead mount may still be in the kernel's table, and must be removed.
         if matches!(*self.status.borrow(), Status::Unmounted) {
             return Ok(());
         }

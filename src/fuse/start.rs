@@ -1,9 +1,5 @@
-//! How a mount begins, in two steps.
-//!
-//! 1. [`Unserved::mount`] creates the mount in the kernel. That needs no connection to the cluster.
-//! 2. [`Unserved::serve`] builds the state of the mount, and starts the threads and tasks that answer its requests.
-//!
-//! [`fn@mount`] takes both steps at once.
+//! How a mount begins, in two steps. [`Unserved::mount`] creates the mount in the kernel, which needs no connection to
+//! the cluster. [`Unserved::serve`] starts to answer its requests.
 
 use crate::abi::polling::Polling;
 use crate::activity::Activity;
@@ -34,7 +30,6 @@ use std::sync::Arc;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Threads that read requests from the kernel.
 const EVENT_LOOPS: usize = 4;
 
 /// Mount the tree at an existing directory. Tasks on `runtime` serve the requests.
@@ -56,28 +51,24 @@ pub fn mount(
 /// limit, and can be killed. Dropping it unmounts.
 pub struct Unserved {
     at: MountedAt,
-    /// The major and minor device number of the mount, from the table of mounts. Unlike `at.device`, this is also set
-    /// for a mount in another mount namespace.
+    /// Unlike `at.device`, this is also set for a mount in another mount namespace.
     device_numbers: Option<(u32, u32)>,
     options: MountOptions,
-    /// The open `/dev/fuse`, which delivers the kernel's requests; `None` after the mount is served or has ended.
+    /// The open `/dev/fuse`; `None` after the mount is served or has ended.
     requests: Option<OwnedFd>,
-    /// The process serves nothing but this mount.
     owns_process: bool,
     siblings: Option<Arc<dyn Siblings>>,
 }
 
-/// The result of mounting, which may happen in another mount namespace.
 struct NewMount {
     requests: OwnedFd,
-    /// The mount's row in the namespace's table of mounts.
     entry: Option<MountEntry>,
     path: PathBuf,
 }
 
 impl Unserved {
-    /// As [`fn@mount`], without serving requests. The mount is created in this mount `namespace`. If that is not the
-    /// namespace of this process, this process never unmounts it.
+    /// As [`fn@mount`], without serving requests. This process never unmounts a mount in another `namespace` than its
+    /// own.
     pub fn mount(at: &Path, options: MountOptions, namespace: Namespace) -> Result<Unserved, MountError> {
         if let Some(why) = kernel::obstacle() {
             return Err(MountError::Refused { why });
@@ -89,7 +80,7 @@ impl Unserved {
             tracing::warn!("{warning}");
         }
 
-        // This may open `/dev/fuse`. Do that before entering the namespace, which may not have that device.
+        // Open `/dev/fuse` before entering the namespace, which may not have that device.
         let mounter = Mounter::for_this_user()?;
         let made = namespace.run(|| {
             let path = mount::canonical(at)?;
@@ -98,10 +89,8 @@ impl Unserved {
             let entry = table::mounted_at(&path);
             Ok(NewMount { requests, entry, path })
         });
-        // The outer error is that of entering the namespace, and the inner one that of mounting.
         let NewMount { requests, entry, path } = made.map_err(|error| mount::refused(&error))??;
 
-        // Without `device`, this process never unmounts.
         let at = if namespace.is_ours() { MountedAt::new(path) } else { MountedAt { path, device: None } };
         let device_numbers = entry.and_then(|entry| entry.device_numbers());
         Ok(Unserved { at, device_numbers, options, requests: Some(requests), owns_process: false, siblings: None })
@@ -125,7 +114,7 @@ impl Unserved {
             // The kernel reports the end of the mount as an error condition on the device.
             // SAFETY: the descriptor is borrowed, so it stays open while it is watched.
             let watched = unsafe { AsyncFd::register_with_interest(requests.as_fd(), Interest::ERROR)? };
-            // Only the wait matters. tokio requires that its result is used, which `retain_ready` does without effect.
+            // tokio requires that the result is used, which `retain_ready` does without effect.
             watched.ready(Interest::ERROR).await?.retain_ready();
             drop(watched);
             self.requests = None;
@@ -133,10 +122,9 @@ impl Unserved {
         Ok(())
     }
 
-    /// Start to serve requests. `root` is the directory of the tree that becomes the root of the mount. Blocks until
-    /// the FUSE handshake is done.
+    /// Serve the directory `root` of the tree. Blocks until the FUSE handshake is done.
     pub fn serve(self, proxy: Proxy, root: Ino, runtime: tokio::runtime::Handle) -> Result<Mount, MountError> {
-        // An empty path means that the root always stays the same directory.
+        // With an empty path, the root always stays the same directory.
         self.serve_path(proxy, (root, b""), runtime)
     }
 
@@ -163,26 +151,24 @@ impl Unserved {
         let polling = Polling::new(clone_device()?, EVENT_LOOPS);
         let mut adapter = Adapter::new(mounted.clone(), &self.at.path, &self.options, polling);
         adapter.memory_limit = self.owns_process.then(|| MemoryLimit::new(self.options.memory_bytes));
-        // `SessionACL::All` turns off fuser's own check of the caller's user. The kernel makes that check already:
-        // without the option `allow_other`, it admits only the user who has mounted.
+        // fuser need not check the caller's user: without `allow_other`, the kernel admits only the user who has
+        // mounted.
         let event_loops =
             fuser::Session::from_fd(adapter, clone_device()?, SessionACL::All, config()).map_err(failed)?;
         let notifier = event_loops.notifier();
         configure_proxy(&mounted);
 
-        // With `notify`, the follower turns the changes of other mounts into inotify events. It must note its starting
-        // point in the log before the first request is served, so that no watcher misses a change.
+        // The follower must note its starting point in the log before the first request is served, so that no watcher
+        // misses a change.
         let mut follower = None;
         if self.options.notify {
             follower = Some(mounted.runtime.block_on(Follower::new(mounted.clone(), self.at.path.clone())));
         }
 
         let mount = Mount::start(self.at.clone(), event_loops, &mounted).map_err(failed)?;
-        // From here on `mount` is responsible for unmounting, so dropping `self` must not unmount.
+        // From here on `mount` is responsible for unmounting.
         self.requests = None;
 
-        // Start the background work: raise inotify events, fetch the answers that `df` gets if the majority is lost,
-        // drop outdated pages, and ask the kernel to forget unused inodes.
         if let Some(follower) = follower {
             mounted.runtime.spawn(follower.run(mount.ended()));
         }
@@ -230,21 +216,17 @@ impl Drop for Unserved {
     }
 }
 
-/// Turn on the proxy's cache and its queue of write-behind, as far as the mount options ask for them, and give the
-/// proxy its callbacks into the mount.
 fn configure_proxy(mounted: &Arc<Mounted>) {
     let Mounted { proxy, options, .. } = &**mounted;
     let _context = mounted.runtime.enter();
 
-    // Cached answers rely on leases, and only `Linearizable` reads use leases. Whatever a change invalidates in the
-    // proxy's cache must also be invalidated in the kernel's.
+    // Cached answers rely on leases, and only `Linearizable` reads use leases.
     if options.freshness == Freshness::Linearizable {
         proxy.enable_cache(options.memory_bytes, tell_kernel(mounted, KernelCache::invalidate));
         proxy.report_changes_of_others(tell_kernel(mounted, KernelCache::note_change_by_other));
     }
 
-    // A node may ask the mounts for their open files. The mount owns the proxy, so a strong reference to the mount in
-    // the proxy's callback would be a cycle.
+    // The mount owns the proxy, so a strong reference in the proxy's callback would be a cycle.
     let weak = Arc::downgrade(mounted);
     let open_files = move || weak.upgrade().map(|mounted| mounted.files.handles().open_inodes()).unwrap_or_default();
     proxy.list_open_files_with(Box::new(open_files));
@@ -258,19 +240,14 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
 
     configure_write_behind(mounted);
 
-    // `Nearest` reads use the possibly old state of the nearest node, but must see the mount's own changes.
     if options.freshness == Freshness::Nearest {
         proxy.make_peek_see_own_changes();
     }
 }
 
-/// Turn on the proxy's queue of write-behind, if the mount has that option.
 fn configure_write_behind(mounted: &Mounted) {
     let Mounted { proxy, options, .. } = mounted;
-    // How long the cluster waits for this mount if the mount falls silent while it has delegations. After that time,
-    // the mount's queued changes may be lost.
     let Some(lifetime) = options.write_behind else { return };
-    // The record of which programs have queued changes. If the queue is lost, only those programs get errors.
     let Some(losses) = mounted.fencing.losses().cloned() else { return };
 
     let inodes = mounted.kernel.inodes().clone();
@@ -282,8 +259,7 @@ fn configure_write_behind(mounted: &Mounted) {
     proxy.tell_programs_apart(losses);
 }
 
-/// A callback that the proxy calls with the objects that a change touches (`None`: everything). It passes them on to
-/// `tell`, as long as the mount exists.
+/// `tell` gets the objects that a change touches (`None`: everything).
 fn tell_kernel(mounted: &Arc<Mounted>, tell: fn(&KernelCache, Option<&[Object]>)) -> OnDrop {
     let mounted = Arc::downgrade(mounted);
     Box::new(move |objects| {
@@ -293,7 +269,6 @@ fn tell_kernel(mounted: &Arc<Mounted>, tell: fn(&KernelCache, Option<&[Object]>)
     })
 }
 
-/// The configuration of fuser: several event loops, each with its own descriptor of the device.
 fn config() -> Config {
     let mut config = Config::default();
     config.n_threads = Some(EVENT_LOOPS);

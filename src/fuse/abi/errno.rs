@@ -1,10 +1,8 @@
-//! The error number that a program gets for a *refusal*, which is an error of the state machine, or for another failure
-//! of a call to the cluster.
+//! The error number that a program gets for a refusal, or for another failure of a call to the cluster.
 //!
 //! Decision: a deleted inode is `ESTALE`, not `ENOENT`. The kernel sends separate requests to look up a name and to
 //! open the inode. If another machine replaces the file in between, `ESTALE` makes the kernel resolve the path again,
-//! so a file that is replaced atomically is never reported as missing. If the name was deleted, the second lookup
-//! returns `ENOENT`.
+//! so a file that is replaced atomically is never reported as missing.
 //!
 //! The matches have no wildcard, so a new refusal does not compile until it has a number.
 
@@ -12,8 +10,8 @@ use fuser::Errno;
 use keelfs_fs::{BadName, Refusal};
 use keelfs_proxy::Failure;
 
-/// The error of a change whose time has run out before the cluster got it. This number tells the program that the
-/// change has certainly had no effect, whereas `ETIMEDOUT` leaves that open.
+/// The error of a change whose time has run out before the cluster got it. The change has certainly had no effect,
+/// whereas `ETIMEDOUT` leaves that open.
 pub const NOT_APPLIED: Errno = Errno::EROFS;
 
 pub fn of_refusal(refusal: &Refusal) -> Errno {
@@ -44,8 +42,8 @@ pub fn of_refusal(refusal: &Refusal) -> Errno {
         // EBUSY, which would look like a version mismatch.
         Refusal::Raced => Errno::ETIMEDOUT,
         Refusal::SessionEnded | Refusal::SessionEndedBefore => Errno::EIO,
-        // No waiting program gets these two. `GivenUp` answers a request that the client no longer awaits. After
-        // `Delegated`, the node waits for the end of the delegation, and does not pass the refusal on.
+        // No waiting program gets these: the client no longer awaits the first, and the node does not pass the second
+        // on.
         Refusal::GivenUp | Refusal::Delegated(_) => Errno::ETIMEDOUT,
         Refusal::TooManySessions => Errno::EUSERS,
         Refusal::TooManyOutstanding => Errno::ENOBUFS,
@@ -55,7 +53,6 @@ pub fn of_refusal(refusal: &Refusal) -> Errno {
     }
 }
 
-/// The kind of a call. Without a majority, a change fails with another error than a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallKind {
     Change,
@@ -65,13 +62,11 @@ pub enum CallKind {
 pub fn of_failure(failure: &Failure, kind: CallKind) -> Errno {
     match failure {
         Failure::Refused(refusal) => of_refusal(refusal),
-        // The time has run out while the call waited for a majority, for a delegation to another client (`Borrowed`),
-        // or for this mount's earlier changes (`Backlog`). The cluster has certainly not executed the call.
+        // The cluster has certainly not executed the call.
         Failure::NoMajority | Failure::Borrowed | Failure::Backlog => match kind {
             CallKind::Change => NOT_APPLIED,
             CallKind::Query => Errno::ETIMEDOUT,
         },
-        // The cluster may or may not have executed the call.
         Failure::Unknown => Errno::ETIMEDOUT,
         Failure::Damaged(_) => Errno::EIO,
         Failure::Stopped(_) => Errno::EIO,

@@ -1,56 +1,44 @@
 //! Polls the FUSE device, to save the wake-up of a thread for each request.
 //!
-//! Several *reader* threads of the mount read requests from the device, and sleep while there is none. If the mount
-//! answers a request from memory, waking the reader takes half of the request's time.
+//! The *readers* of the device sleep while there is no request. If the mount answers a request from memory, waking the
+//! reader takes half of the request's time.
 //!
-//! So the mount looks for a *streak*: requests in a row from one calling thread, each answered from memory. During a
-//! long streak, one reader polls for the next request instead of sleeping. If another reader slept at the device, the
-//! kernel would still wake that reader for each request, and nothing would be saved. So the other readers stay *idle*:
-//! they wait on a condition variable. The streak ends with a request of another caller, or with a request that cannot
-//! be answered at once.
+//! A *streak* is a row of requests from one caller, each answered from memory. During a long streak, one reader polls
+//! for the next request. If another reader slept at the device, the kernel would still wake it. So the other readers
+//! stay *idle*: they wait on a condition variable.
 //!
-//! Polling does not always pay, for example on busy processors. So the mount keeps a *credit* of time: each poll that
-//! finds a request adds to the credit, and each poll in vain subtracts its duration. When the credit is used up,
-//! polling pauses.
+//! Polling does not always pay, for example on busy processors. So the mount keeps a *credit*: the time that polling
+//! has saved, minus the time that it has wasted. When the credit is used up, polling pauses.
 
 use crate::callers::UNKNOWN_THREAD;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// Polling begins when a streak has this many requests.
 const STREAK_MIN: u32 = 32;
-/// How long a reader polls for one request.
 const POLL_TIME: Duration = Duration::from_micros(60);
 /// If the streak does not grow for this time, the polling reader may be blocked, so idle readers return to the device.
 const IDLE_TIME: Duration = Duration::from_millis(4);
-/// The credit for a poll that finds a request: the time of the wake-up that the poll has saved.
+/// The time of the wake-up that a successful poll has saved.
 const SAVED: Duration = Duration::from_micros(15);
-/// The credit grows no further than this.
 const CREDIT_MAX: Duration = Duration::from_millis(4);
 /// If a poll wastes more time than the credit covers, polling pauses for this many times the excess. So the net waste
 /// is at most one part in 50 of the time.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Decides for the readers of one mount which of them polls, and when.
 pub struct Polling {
     device: OwnedFd,
-    /// The number of readers.
     readers: usize,
     state: Mutex<PollingState>,
-    /// Wakes the idle readers.
     streak_ended: Condvar,
 }
 
 #[derive(Default)]
 struct PollingState {
-    /// The id of the calling thread whose requests form the streak.
     caller: u32,
-    /// The number of requests in the streak.
     streak: u32,
     idle_readers: usize,
-    /// The time that polling has saved, minus the time that it has wasted.
     credit: Duration,
     paused_until: Option<Instant>,
 }
@@ -71,11 +59,8 @@ impl Polling {
         self.end_streak(&mut self.state.lock());
     }
 
-    /// Count a request that is already answered. During a long streak, then poll for the next request, or keep this
-    /// reader idle. A reader calls this before it reads the device again.
-    ///
-    /// `caller` is the thread that has sent the request. It is [`UNKNOWN_THREAD`] if the kernel has sent the request by
-    /// itself, and such a request continues any streak.
+    /// A reader calls this after it has answered a request, before it reads the device again. A request of
+    /// [`UNKNOWN_THREAD`] continues any streak.
     pub fn count_and_poll(&self, caller: u32) {
         let mut state = self.state.lock();
         if caller != UNKNOWN_THREAD && caller != state.caller {
@@ -88,19 +73,17 @@ impl Polling {
             return;
         }
 
-        // The readers get here one after the other. Each becomes idle, except the last one, which polls.
+        // Each reader becomes idle, except the last one, which polls.
         let is_last_reader = state.idle_readers + 1 >= self.readers;
         if !is_last_reader {
             self.stay_idle(&mut state);
-            // Either the streak has ended, or it has stalled because the polling reader may be blocked. A stalled
-            // streak must end too, so that all idle readers return to the device.
+            // A stalled streak must end too, so that all idle readers return to the device.
             return self.end_streak(&mut state);
         }
         drop(state);
         self.poll();
     }
 
-    /// Wait until the streak has ended, or has not grown for [`IDLE_TIME`].
     fn stay_idle(&self, state: &mut MutexGuard<'_, PollingState>) {
         state.idle_readers += 1;
         let mut streak_before_wait = None;
@@ -111,7 +94,6 @@ impl Polling {
         state.idle_readers -= 1;
     }
 
-    /// Poll until the device has a request, for [`POLL_TIME`] at most. Then update the credit.
     fn poll(&self) {
         let begun = Instant::now();
         let mut device = libc::pollfd { fd: self.device.as_raw_fd(), events: libc::POLLIN, revents: 0 };
@@ -123,7 +105,6 @@ impl Polling {
 
         let took = begun.elapsed();
         let mut state = self.state.lock();
-        // A poll that has used up its time counts as in vain, even if it has found a request in the end.
         let was_successful = took < POLL_TIME;
         if was_successful {
             state.credit = CREDIT_MAX.min(state.credit + SAVED);

@@ -1,9 +1,8 @@
 //! Begins the task of a request on the thread that has read the request from the kernel.
 //!
-//! Spawning the task on the tokio runtime would wake another thread. But most answers come from memory, so most tasks
-//! end in their first poll, and the reading thread makes that poll itself. A task that must wait is spawned only when
-//! it is woken. It is usually woken by the runtime's own thread, which has just read the response of a node, so that
-//! spawn wakes no other thread.
+//! Spawning the task would wake another thread, but most answers come from memory, so most tasks end in their first
+//! poll. A task that must wait is spawned only when it is woken. It is usually woken by the runtime's own thread, which
+//! has just read the response of a node, so that spawn wakes no other thread.
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -18,11 +17,9 @@ struct TaskWaker {
 }
 
 enum TaskState {
-    /// The thread that has read the request is still polling the task.
     FirstPoll,
-    /// The first poll has returned, and the task waits for its wake-up.
     Pending(BoxFuture<'static, ()>),
-    /// The waker was called. If the task was pending then, the runtime has it now.
+    /// If the task was pending, the runtime has it now.
     Woken,
 }
 
@@ -35,7 +32,6 @@ impl Wake for TaskWaker {
     }
 }
 
-/// The state of a task after its first poll.
 pub enum Started {
     Finished,
     Waiting,
@@ -51,8 +47,7 @@ pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) -> Started {
     }
 
     let before = std::mem::replace(&mut *task_waker.state.lock(), TaskState::Pending(task));
-    // If the waker was called during the first poll, the task was not stored yet, and so was not spawned. Call the
-    // waker again, now that it finds the task.
+    // A wake-up during the first poll has found no task to spawn.
     if matches!(before, TaskState::Woken) {
         waker.wake();
     }

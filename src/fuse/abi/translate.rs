@@ -1,4 +1,4 @@
-//! Conversion between the types of the kernel and those of keelfs: names, attributes, times, modes, flags, ranges.
+//! Conversion between the types of the kernel and those of keelfs.
 
 use fuser::{Errno, FileAttr, FileType, Generation, INodeNo, RenameFlags, StatxAttr, TimeOrNow};
 use keelfs_fs::{
@@ -9,25 +9,22 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The generation lets the kernel tell apart two inodes with the same number. keelfs never reuses a number, so all its
-/// inodes have the same generation.
+/// keelfs never reuses an inode number, so one generation is enough.
 pub const GENERATION: Generation = Generation(0);
 /// The block size that `stat(2)` recommends for IO, in bytes. A large one saves requests to the cluster.
 const BLOCK_BYTES: u32 = 64 << 10;
 /// The same for an empty file, such as the target of `cp`. Each write is a log entry, so writers should send much at
 /// once. In other files, this size would make programs with buffers read far more than they need.
 const EMPTY_FILE_BLOCK_BYTES: u32 = 512 << 10;
-/// The unit of `st_blocks`, in bytes.
 const STAT_BLOCK_BYTES: u64 = 512;
 const NANOS_PER_SECOND: u32 = 1_000_000_000;
 /// The last byte of a lock range that extends to the end of the file (`OFFSET_MAX` in the kernel).
 const KERNEL_RANGE_END: u64 = i64::MAX as u64;
 
-/// This flag of an `open` request says that `execve(2)` opens the file (`__FMODE_EXEC` in linux/fs.h). The kernel also
-/// sets it in the `release` request that closes such a file.
+/// The flag of `open` and `release` requests that says that `execve(2)` has opened the file (`__FMODE_EXEC` in
+/// linux/fs.h).
 pub const OPENS_TO_EXECUTE: i32 = 0x20;
 
-/// The mode and umask of a new inode.
 #[derive(Clone, Copy, Debug)]
 pub struct CreateMode {
     pub mode: u32,
@@ -40,11 +37,10 @@ impl CreateMode {
     }
 }
 
-/// The flags of `renameat2(2)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RenameOptions {
     pub mode: RenameMode,
-    /// Fail if the new name exists. `mode` alone cannot say that for a rename that leaves a whiteout.
+    /// `mode` alone cannot say this for a rename that leaves a whiteout.
     pub no_replace: bool,
 }
 
@@ -56,7 +52,6 @@ pub fn location(parent: Ino, name: &OsStr) -> Result<Location, Errno> {
     Ok(Location { parent, name: self::name(name)? })
 }
 
-/// The permission bits, with setuid, setgid and sticky.
 pub fn permissions(mode: u32) -> u32 {
     mode & 0o7777
 }
@@ -81,8 +76,7 @@ pub fn file_attr(attributes: &Attributes) -> FileAttr {
     }
 }
 
-/// The attributes with which a reply to a lookup says that the name does not exist. The inode number 0 means that, and
-/// the kernel ignores the other fields.
+/// In a reply to a lookup, the inode number 0 says that the name does not exist. The kernel ignores the other fields.
 pub const NO_INODE: FileAttr = FileAttr {
     ino: INodeNo(0),
     size: 0,
@@ -117,7 +111,6 @@ pub fn file_type(kind: FileKind) -> FileType {
     }
 }
 
-/// The kind of inode that `mknod(2)` creates with these arguments. A mode without a type means a regular file.
 pub fn new_node(mode: u32, rdev: u32) -> Result<NewNode, Errno> {
     match mode & libc::S_IFMT {
         libc::S_IFREG | 0 => Ok(NewNode::File),
@@ -129,7 +122,6 @@ pub fn new_node(mode: u32, rdev: u32) -> Result<NewNode, Errno> {
     }
 }
 
-/// Convert a time of keelfs for the FUSE library fuser. A time that `SystemTime` cannot represent becomes the epoch.
 fn system_time(time: Timestamp) -> SystemTime {
     let seconds = Duration::from_secs(time.seconds.unsigned_abs());
     let nanos = Duration::from_nanos(time.nanos.into());
@@ -137,8 +129,8 @@ fn system_time(time: Timestamp) -> SystemTime {
     whole_second.and_then(|second| second.checked_add(nanos)).unwrap_or(UNIX_EPOCH)
 }
 
-/// Convert a time from fuser. The nanoseconds of a [`Timestamp`] count forward even before 1970: 0.2 s before the epoch
-/// is the second -1, plus 0.8 s.
+/// The nanoseconds of a [`Timestamp`] count forward even before 1970: 0.2 s before the epoch is the second -1, plus 0.8
+/// s.
 fn timestamp(time: SystemTime) -> Timestamp {
     match time.duration_since(UNIX_EPOCH) {
         Ok(after) => {
@@ -164,7 +156,6 @@ pub fn time_change(time: TimeOrNow) -> TimeChange {
     }
 }
 
-/// Unknown flags are refused, and so are the combinations that `renameat2(2)` refuses.
 pub fn rename_options(flags: RenameFlags) -> Result<RenameOptions, Errno> {
     const NOREPLACE_WHITEOUT: u32 = libc::RENAME_NOREPLACE | libc::RENAME_WHITEOUT;
     let (mode, no_replace) = match flags.bits() {
@@ -219,13 +210,11 @@ pub fn kernel_lock_kind(mode: LockMode) -> i32 {
     }
 }
 
-/// Convert the first and last byte of a range from the kernel. In keelfs, a range that extends to the end of the file
-/// ends at `u64::MAX`.
+/// In keelfs, a range that extends to the end of the file ends at `u64::MAX`.
 pub fn lock_range(start: u64, end: u64) -> LockRange {
     LockRange { start, end: if end >= KERNEL_RANGE_END { u64::MAX } else { end } }
 }
 
-/// The first and last byte of a range, in the kernel's form.
 pub fn kernel_lock_range(range: LockRange) -> (u64, u64) {
     (range.start.min(KERNEL_RANGE_END), range.end.min(KERNEL_RANGE_END))
 }

@@ -1,13 +1,11 @@
 //! Waiting for the cluster, in such a way that the caller can still be killed.
 //!
-//! The *caller* is the thread whose system call has caused a request; `tid` is its id. A caller cannot end until its
-//! request gets a reply. When the caller gets a signal, the kernel sends the mount `FUSE_INTERRUPT`.
+//! A caller cannot end until its request gets a reply. When it gets a signal, the kernel sends `FUSE_INTERRUPT`.
 //!
 //! * A wait for a lock has no deadline, and ends on any signal ([`until_signal`]).
 //! * Any other request must continue if the program handles the signal, and end if the signal kills the program. But
-//!   `FUSE_INTERRUPT` does not name the signal, and comes only once for a request. So the mount ignores it for these
-//!   requests, and instead checks regularly in `/proc` whether the caller is killed. Such a request also ends at its
-//!   deadline ([`bounded`]).
+//!   `FUSE_INTERRUPT` does not name the signal, and comes only once for a request. So the mount checks regularly in
+//!   `/proc` whether the caller is killed ([`bounded`]).
 
 use crate::callers::UNKNOWN_THREAD;
 use crate::callers::signals::is_killed;
@@ -16,7 +14,6 @@ use std::future::Future;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-/// When the caller's signals are checked for the first time, and how often after that.
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The proxy should end each call at its deadline. In case it does not, the request fails this long after the deadline.
@@ -25,15 +22,11 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Set when the caller has got a signal.
 pub type Signal = tokio::sync::SetOnce<()>;
 
-/// Run the `work` of a request that waits for a lock. Until `signal` is set, there is no time limit.
+/// Run the `work` of a request that waits for a lock.
 ///
 /// The signal does not abandon the work, because the lock may just have been granted, and a caller that survives the
-/// signal must learn that. Instead, the work watches `signal` too, and stops waiting for the lock by itself. While it
-/// finishes, it is abandoned only in these cases:
-///
-/// * The caller is killed.
-/// * The caller is in another pid namespace ([`UNKNOWN_THREAD`]), where the mount cannot see whether it is killed, and
-///   `timeout` and [`GRACE`] have passed since the signal.
+/// signal must learn that. Instead, the work watches `signal` too. After the signal, the work is abandoned only if the
+/// caller is killed. In another pid namespace the mount cannot see that, so there `timeout` applies.
 pub async fn until_signal(
     tid: u32,
     signal: &Signal,
@@ -50,8 +43,6 @@ pub async fn until_signal(
     }
 }
 
-/// Run `work` to its end. It is abandoned with `EINTR` if the caller is killed, and with `ETIMEDOUT` if it exceeds the
-/// deadline by [`GRACE`].
 pub async fn bounded<T>(tid: u32, deadline: Instant, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
     match tokio::time::timeout_at((deadline + GRACE).into(), unless_killed(tid, work)).await {
         Ok(outcome) => outcome,
@@ -59,7 +50,6 @@ pub async fn bounded<T>(tid: u32, deadline: Instant, work: impl Future<Output = 
     }
 }
 
-/// As [`bounded`], without a deadline.
 pub async fn unless_killed<T>(tid: u32, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
     let mut work = pin!(work);
     let mut check_at = tokio::time::Instant::now() + FIRST_CHECK_AFTER;

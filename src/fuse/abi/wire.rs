@@ -1,7 +1,7 @@
-//! Reads two fields of a request that the FUSE library fuser 0.21 does not provide: the type, and the inode.
+//! Reads two fields of a request that fuser 0.21 does not provide: the type, and the inode.
 //!
-//! fuser's `Request` has the layout of the header that the kernel has sent, so this module reads the fields from its
-//! bytes. That layout is no part of fuser's interface, so keelfs pins fuser to an exact version.
+//! fuser's `Request` has the layout of the kernel's header. That layout is no part of fuser's interface, so keelfs pins
+//! fuser to an exact version.
 
 use fuser::{INodeNo, Request};
 
@@ -25,18 +25,16 @@ const RELEASEDIR: u32 = 29;
 
 const _: () = assert!(size_of::<Request>() == HEADER_BYTES);
 
-/// The type of a request, as a number of linux/fuse.h.
 pub fn opcode(request: &Request) -> u32 {
     header(request).opcode
 }
 
-/// Whether the calling thread may have continued without waiting for the reply. A later request of the same thread can
-/// then overtake this request.
+/// Whether the caller may have continued without waiting for the reply, so that its later requests can overtake this
+/// one.
 pub fn may_be_asynchronous(request: &Request) -> bool {
     matches!(opcode(request), READ | WRITE | RELEASE | RELEASEDIR)
 }
 
-/// The kernel's number of the inode that a request is about, which FUSE calls the node id.
 pub fn node(request: &Request) -> INodeNo {
     INodeNo(header(request).nodeid)
 }

@@ -9,44 +9,38 @@ use keelfs_fs::AclKind;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-/// The capabilities that the mount requests from the kernel. Each is requested alone, because the kernel rejects a
-/// whole set if it lacks one of them.
+/// Each capability is requested alone, because the kernel rejects a whole set if it lacks one of them.
 ///
 /// Absent on purpose:
 ///
 /// * WRITEBACK_CACHE: every mount must see a write when it returns.
-/// * DO_READDIRPLUS: with it, a listing also does the lookup of each name. But the mount lets the kernel cache a name
-///   only after repeated lookups, so the kernel would look up each listed name again anyway.
+/// * DO_READDIRPLUS: the mount lets the kernel cache a name only after repeated lookups, so the kernel would look up
+///   each listed name again anyway.
 /// * CACHE_SYMLINKS: links could be stale.
-/// * ATOMIC_O_TRUNC: with it, the kernel would truncate as a part of `open`, and could write mapped pages back
-///   meanwhile, so truncated bytes could return. Without it, the kernel sends a separate truncation, and holds the
-///   pages back until that is done.
+/// * ATOMIC_O_TRUNC: the kernel could write mapped pages back during the `open`, so truncated bytes could return.
+///   During a separate truncation, it holds the pages back.
 /// * SETXATTR_EXT: fuser 0.21 cannot parse the extended requests.
 /// * ALLOW_IDMAP: requests would not contain the caller's ids, which permission checks need.
 /// * ABORT_ERROR: fuser would report the normal end of the mount as an error.
 const CAPABILITIES: [InitFlags; 10] = [
-    // Without these two, the kernel of each machine grants locks by itself.
     InitFlags::FUSE_POSIX_LOCKS,
     InitFlags::FUSE_FLOCK_LOCKS,
     // For file handles, as in NFS exports and `open_by_handle_at(2)`.
     InitFlags::FUSE_EXPORT_SUPPORT,
-    // Several lookups and listings in one directory may run at the same time.
     InitFlags::FUSE_PARALLEL_DIROPS,
-    // A write must clear the file's setuid and setgid bits. The kernel leaves that to the mount, whose command for the
-    // write clears them too.
+    // The mount's command for a write also clears the setuid and setgid bits.
     InitFlags::FUSE_HANDLE_KILLPRIV,
     // The kernel sends with each write and truncation whether the caller may keep these bits.
     InitFlags::FUSE_HANDLE_KILLPRIV_V2,
-    // The mount opens files for direct IO, which bypasses the page cache. This allows shared mappings of such files.
+    // Allows shared mappings of files that are open for direct IO.
     InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP,
-    // The kernel drops a file's cached pages when it sees a new modification time. Mappings and sendfile use the pages.
+    // The kernel drops a file's cached pages when it sees a new modification time.
     InitFlags::FUSE_AUTO_INVAL_DATA,
     ACCESS_LISTS,
-    // The kernel sends the mode and the umask separately. A directory's default ACL replaces the umask, so only the
-    // command that creates an inode can tell whether the umask applies.
+    // A directory's default ACL replaces the umask, so only the command that creates an inode can tell whether the
+    // umask applies.
     InitFlags::FUSE_DONT_MASK,
 ];
-/// With this capability, the kernel enforces ACLs.
 const ACCESS_LISTS: InitFlags = InitFlags::FUSE_POSIX_ACL;
 /// Without these, the kernels of two machines could grant the same lock.
 const REQUIRED: InitFlags = InitFlags::FUSE_POSIX_LOCKS.union(InitFlags::FUSE_FLOCK_LOCKS);
@@ -54,7 +48,6 @@ const REQUIRED: InitFlags = InitFlags::FUSE_POSIX_LOCKS.union(InitFlags::FUSE_FL
 const BACKGROUND_MAX: u16 = 128;
 
 impl Adapter {
-    /// Negotiate capabilities and limits with the kernel.
     pub fn negotiate(&mut self, config: &mut KernelConfig) -> std::io::Result<()> {
         for capability in CAPABILITIES {
             if config.add_capabilities(capability).is_err() {
@@ -66,12 +59,11 @@ impl Adapter {
             return Err(std::io::Error::from_raw_os_error(libc::EPROTONOSUPPORT));
         }
 
-        // Since Linux 6.18, the mount can ask the kernel to forget unused inodes.
         if config.kernel_abi() >= PRUNES_SINCE {
             self.mounted.files.handles().set_forgets_on_request();
         }
-        // Before Linux 6.6, a file that is open for direct IO cannot have a shared mapping. SQLite needs one for its
-        // index, the `-shm` file. So on such a kernel, the mount opens those files without direct IO.
+        // Before Linux 6.6, a file that is open for direct IO cannot have a shared mapping, which SQLite needs for its
+        // `-shm` file.
         if !config.capabilities().contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP) {
             self.mounted.locks.indexes().set_maps_only_cached_files();
         }
@@ -94,7 +86,6 @@ impl Adapter {
         Ok(())
     }
 
-    /// Whether extended attributes of this name are supported.
     pub fn supports(&self, name: &OsStr) -> bool {
         match AclKind::named(name.as_bytes()) {
             Some(_) => self.supports_acls,

@@ -1,11 +1,4 @@
 //! Runs the work of a request in a task, and replies with its result.
-//!
-//! An *event loop* is a thread that reads requests from the kernel, and calls a handler for each. A handler must not
-//! wait for the cluster, so it passes its work to [`Adapter::run`]. The other public methods are variants of `run`, for
-//! the requests that need another check, limit or deadline.
-//!
-//! With the mount option `notify`, some requests come from the [*replay process*](crate::replay). That child of the
-//! mount repeats the changes of other mounts, only to raise inotify events. Its requests must never become commands.
 
 use super::admission::{LISTING_BYTES, NO_DATA};
 use super::shared::Adapter;
@@ -25,8 +18,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 impl Adapter {
-    /// Run `work` in a task, and reply with its result. `data_bytes`: the size of the request's data, which counts for
-    /// the limit of requests in flight. A request of the replay process is refused.
+    /// `data_bytes` counts for the limit of requests in flight. A request of the replay process is refused, because it
+    /// must never become a command.
     pub fn run<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
     where
         R: Respond,
@@ -59,7 +52,6 @@ impl Adapter {
         self.admit_and_run(request, NO_DATA, reply, |call| work(Replayed::new(call)));
     }
 
-    /// The part of [`Adapter::run`] that is the same for every caller, including the replay process.
     fn admit_and_run<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
     where
         R: Respond,
@@ -74,13 +66,11 @@ impl Adapter {
         let tid = call.tid;
         let deadline = call.deadline;
         let mounted = self.mounted.clone();
-        // For monitoring, `activity` records the type and the duration of each request.
         let begun = Begun::new(request, call.arrived);
-        // The *proxy*, the mount's client of the cluster, stops sending the commands of a caller that was killed.
-        // `waits_for` below tells the proxy who the caller is.
+        // The proxy stops sending the commands of a caller that was killed.
         let caller = Caller { thread: tid, arrived: call.arrived, is_killed: signals::is_killed };
-        // The reply may let the kernel cache a name. The mount keeps a record of each such name, which must not expire
-        // while the reply is still unsent. Dropping the guard `sending` marks the reply as sent, even after a panic.
+        // The reply may let the kernel cache a name, whose record must not expire while the reply is unsent. Dropping
+        // `sending` marks the reply as sent, even after a panic.
         let sending = mounted.kernel.names().map(|names| names.sending(call.caller()));
         // The work is boxed, because each future that wraps it would otherwise hold a copy.
         let work = caller.waits_for(Box::pin(work(call)));
@@ -93,9 +83,6 @@ impl Adapter {
         });
     }
 
-    /// Run a task on this event loop until it first has to wait, and leave the rest of it to the runtime. Then check
-    /// the memory of the process. If the kernel's next request is expected soon, the event loop may also poll for that
-    /// request instead of going to sleep.
     fn start(&self, request: &Request, task: impl Future<Output = ()> + Send + 'static) {
         let started = start(&self.mounted.runtime, Box::pin(task));
         if let Some(memory_limit) = &self.memory_limit {
@@ -107,9 +94,9 @@ impl Adapter {
         }
     }
 
-    /// As [`Adapter::run`], for dirty pages of a mapping that the kernel writes back. The program that has changed the
-    /// pages has continued and cannot retry, so there is no practical deadline. These requests do not count for the
-    /// limit of requests in flight; the kernel sends only a negotiated number of them at a time.
+    /// As [`Adapter::run`], for a write-back. The program has continued and cannot retry, so there is no practical
+    /// deadline. These requests do not count for the limit of requests in flight; the kernel sends only a negotiated
+    /// number of them at a time.
     pub fn run_write_back<R, W>(&self, request: &Request, reply: R, work: impl FnOnce(Call) -> W)
     where
         R: Respond,
@@ -125,8 +112,7 @@ impl Adapter {
         });
     }
 
-    /// As [`Adapter::run`], for a listing, whose task fills the reply entry by entry. This does not test for the replay
-    /// process: a listing needs an open directory, and `opendir` is refused to that process.
+    /// As [`Adapter::run`], for a listing. The replay process cannot get here, because `opendir` is refused to it.
     pub fn list(&self, request: &Request, directory: INodeNo, handle: u64, offset: u64, mut reply: ReplyDirectory) {
         let call = self.call(request);
         let permit = match self.admit(&call, LISTING_BYTES) {
@@ -147,18 +133,17 @@ impl Adapter {
         });
     }
 
-    /// As [`Adapter::run`], for a request to lock or unlock.
     pub fn lock(&self, request: &Request, lock: LockRequest, reply: ReplyEmpty) {
         if lock.wait {
             self.wait_for_lock(request, lock, reply);
         } else {
-            // Nothing interrupts a request that does not wait, so its signal is never set.
+            // Nothing interrupts a request that does not wait.
             self.run(request, NO_DATA, reply, |call| async move { call.lock(lock, &Signal::new()).await });
         }
     }
 
-    /// A wait for a lock may last long, so such waits have their own limit. If they counted as requests in flight, they
-    /// could use up that limit, and block the unlock that would end them.
+    /// Waits for locks have their own limit. If they counted as requests in flight, they could use up that limit, and
+    /// block the unlock that would end them.
     fn wait_for_lock(&self, request: &Request, lock: LockRequest, reply: ReplyEmpty) {
         let id = request.request_id();
         let signal = Arc::new(Signal::new());
@@ -176,9 +161,6 @@ impl Adapter {
         let begun = Begun::new(request, call.arrived);
         self.mounted.runtime.spawn(async move {
             let locked = mounted.watch_for_outage(Box::pin(call.lock(lock, &signal)));
-            // The wait has no deadline. When the caller gets a signal, `signal` is set, and the work cancels the wait.
-            // The timeout limits only that cancellation, and only for a caller in another pid namespace: the mount
-            // cannot see whether such a caller was killed.
             let outcome = waiting::until_signal(call.tid, &signal, mounted.options.timeout, locked).await;
             waits.lock().remove(&id);
             mounted.activity.end(begun, &outcome);

@@ -1,7 +1,4 @@
 //! The state that the event loops share.
-//!
-//! The *event loops* are the threads of the FUSE library fuser. Each reads requests from the kernel, and passes them to
-//! the one [`Adapter`], which [runs them in tasks](super), and limits how many are in flight.
 
 use crate::abi::polling::Polling;
 use crate::abi::waiting::Signal;
@@ -16,25 +13,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// The mount as fuser sees it. [`requests`](crate::requests) implements fuser's trait `Filesystem` for this type.
+/// The mount as fuser sees it.
 pub struct Adapter {
     pub mounted: Arc<Mounted>,
-    /// The mount point, if the adapter must [refuse changes itself](Adapter::is_read_only). That is the case with both
-    /// options `ro` and `notify`. Usually the kernel refuses the changes on a read-only mount. But `notify` reports the
-    /// changes of other machines to inotify, by system calls that need a writable file system.
+    /// The mount point, if the adapter must [refuse changes itself](Adapter::is_read_only).
     pub(super) read_only_at: Option<PathBuf>,
-    /// Decides whether an event loop polls for its next request instead of sleeping.
     pub polling: Polling,
-    /// The limit on the memory of the whole process. `None`: the process does more than serve this mount.
+    /// `None`: the process does more than serve this mount.
     pub memory_limit: Option<MemoryLimit>,
     pub(super) write_bytes_max: u32,
-    /// ACLs are supported only if the kernel enforces them. False until [`Adapter::negotiate`] has found that out.
+    /// ACLs are supported only if the kernel enforces them. False until [`Adapter::negotiate`].
     pub(super) supports_acls: bool,
-    /// The permits for requests in flight. A request with much data takes several.
+    /// A request with much data takes several permits.
     pub(super) in_flight: Arc<Semaphore>,
     /// One permit for each byte that reads may be fetching.
     pub(super) read_bytes: Arc<Semaphore>,
-    /// The requests that wait for a lock, each with the signal that interrupts it.
     pub lock_waits: Arc<Mutex<HashMap<RequestId, Arc<Signal>>>>,
 }
 

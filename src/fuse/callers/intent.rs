@@ -1,11 +1,9 @@
-//! Which system call has caused a request, where the right reply depends on that.
+//! Which system call has caused a request, where the right reply depends on that, as for a lookup of
+//! [`.snapshots`](crate::operations::snapshots).
 //!
-//! For example, a lookup of [`.snapshots`](crate::operations::snapshots) finds the directory's snapshots. But a program
-//! must also be able to create a real entry of that name, and the kernel permits `mkdir .snapshots` only if its
-//! preceding lookup finds nothing. So the mount must answer that lookup differently from all others.
-//!
-//! A request does not say what the caller intends. But `/proc` shows a thread's system call and its memory, if
-//! the mount has the right to trace the thread.
+//! A request does not say what the caller intends. But `/proc` shows a thread's system call and its memory, if the
+//! mount has the right to trace the thread. It shows them only once the thread sleeps, so the functions here block
+//! while the thread is running.
 
 use keelfs_base::limits::PATH_BYTES_MAX;
 use keelfs_base::proc;
@@ -13,12 +11,10 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-/// `/proc` shows the system call of a thread only once the thread sleeps. Until then the mount tries again, at most
-/// `TRIES` times, with `PAUSE` in between.
 const TRIES: usize = 200;
 const PAUSE: Duration = Duration::from_micros(250);
 
-/// The number of `renameat`, which the crate libc lacks for this architecture.
+/// The crate libc lacks this number for this architecture.
 #[cfg(target_arch = "aarch64")]
 const SYS_RENAMEAT: libc::c_long = 38;
 /// The numbers of the calls in 32-bit programs for x86 and ARM. In a 64-bit program, they mean the same call, or one
@@ -26,7 +22,6 @@ const SYS_RENAMEAT: libc::c_long = 38;
 const RENAMES_32: [libc::c_long; 5] = [38, 302, 329, 353, 382];
 const FTRUNCATES_32: [libc::c_long; 2] = [93, 194];
 
-/// Whether this thread is renaming, or `/proc` does not show what it does. Blocks while the thread is running.
 pub fn may_be_renaming(tid: u32) -> bool {
     call_number(tid).is_none_or(|call| match call {
         // The operations of io_uring all look alike.
@@ -39,7 +34,7 @@ pub fn may_be_renaming(tid: u32) -> bool {
     })
 }
 
-/// Whether this thread is in `ftruncate`. `None`: `/proc` does not show its call. Blocks while the thread is running.
+/// `None`: `/proc` does not show the thread's call.
 pub fn is_truncating(tid: u32) -> Option<bool> {
     call_number(tid).map(|call| call == libc::SYS_ftruncate || FTRUNCATES_32.contains(&call))
 }
@@ -49,7 +44,7 @@ fn call_number(tid: u32) -> Option<libc::c_long> {
 }
 
 /// The last name of the path that this thread is creating. `None`: the thread creates nothing, or `/proc` does not show
-/// its call. Blocks while the thread is running.
+/// its call.
 pub fn created_name(tid: u32) -> Option<Vec<u8>> {
     // The line has the number of the call in decimal, and then its arguments in hexadecimal.
     let line = system_call(tid)?;
@@ -58,7 +53,6 @@ pub fn created_name(tid: u32) -> Option<Vec<u8>> {
     let arguments: Vec<u64> = words.map_while(|word| u64::from_str_radix(word.strip_prefix("0x")?, 16).ok()).collect();
     let address = address_of_new_path(call, *arguments.first_chunk()?)?;
 
-    // The path is a C string in the thread's memory, and may end with slashes.
     let memory = File::open(proc::path(tid, "mem")?).ok()?;
     let mut buffer = [0; PATH_BYTES_MAX];
     let length = memory.read_at(&mut buffer, address).ok()?;
@@ -66,7 +60,6 @@ pub fn created_name(tid: u32) -> Option<Vec<u8>> {
     path.rsplit(|byte| *byte == b'/').find(|name| !name.is_empty()).map(<[u8]>::to_vec)
 }
 
-/// The number and the arguments of the thread's system call, as one line. Waits until the thread sleeps.
 fn system_call(tid: u32) -> Option<String> {
     for _ in 0..TRIES {
         let line = proc::read(tid, "syscall")?;
@@ -78,10 +71,8 @@ fn system_call(tid: u32) -> Option<String> {
     None
 }
 
-/// The address of the path that this system call creates. `None`: it creates nothing.
 fn address_of_new_path(call: libc::c_long, arguments: [u64; 4]) -> Option<u64> {
     let creates = |flags: u64| flags & libc::O_CREAT as u64 != 0;
-    // The position of the new path among the call's arguments, counted from 0.
     let path_position = match call {
         libc::SYS_mkdirat | libc::SYS_mknodat => 1,
         libc::SYS_openat if creates(arguments[2]) => 1,

@@ -1,19 +1,15 @@
-//! The *lineage* of a calling thread: its process, and the ancestors of that process. The lineage tells whether the
-//! caller relies on a lock.
-//!
-//! For example, a shell takes a lock, and then starts `cp`. The lineage of `cp` contains the shell, and `cp` has
-//! started after the lock was taken. So if the lock is lost, the changes of `cp` must fail too.
+//! The *lineage* of a caller: its process, and the ancestors of that process. The lineage tells whether the caller
+//! relies on a lock.
 
 use super::process::{Process, Ticks};
 use keelfs_base::proc;
 
-/// The process name of a *guard*. `keelfs lock` runs a command while it holds a lock. The guard is the parent process
-/// of that command, and kills the command if the lock is lost. The guard is not named `keelfs`, so that `pkill keelfs`
-/// leaves it running.
+/// The process name of the *guard* of `keelfs lock`: the parent of the command, which kills the command if the lock is
+/// lost. It is not named `keelfs`, so that `pkill keelfs` leaves it running.
 pub const GUARD_NAME: &std::ffi::CStr = c"lock-guard";
-/// When the lock is lost, the guard renames itself to this name, and then kills the command. Both happen before another
-/// holder can get the lock. The name tells the mounts of the machine about the loss: a mount can read the name of a
-/// process without a network and without any right, even if the process is in a container.
+/// When the lock is lost, the guard takes this name, and then kills the command. Both happen before another holder can
+/// get the lock. A mount can read the name of a process without a network and without any right, even if the process is
+/// in a container.
 pub const LOST_GUARD_NAME: &std::ffi::CStr = c"lock-lost";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +23,7 @@ pub enum Lineage {
 }
 
 impl Lineage {
-    /// Read the lineage from `/proc`, which blocks while one of its processes is in `execve`.
+    /// Blocks while one of the processes is in `execve`.
     pub fn of_thread(tid: u32) -> Lineage {
         match Process::of_thread(tid) {
             Some(process) => Lineage::Known(process.with_ancestors().collect()),
@@ -35,7 +31,7 @@ impl Lineage {
         }
     }
 
-    /// As [`Lineage::of_thread`], for the caller of an earlier request, which may have ended since.
+    /// For the caller of an earlier request, which may have ended since.
     pub fn of_former_caller(tid: u32) -> Lineage {
         match Lineage::of_thread(tid) {
             Lineage::Unknown if proc::has_ended(tid) => Lineage::Ended,
@@ -43,7 +39,6 @@ impl Lineage {
         }
     }
 
-    /// The caller's own process.
     pub fn process(&self) -> Option<&Process> {
         match self {
             Lineage::Known(processes) => processes.first(),
@@ -51,9 +46,8 @@ impl Lineage {
         }
     }
 
-    /// Whether the caller may *stem from* the process `pid`, which has held a lock from the time `since`, and so may
-    /// rely on that lock. That is so if the caller is that holder, or descends from it through a child that the holder
-    /// has started under the lock.
+    /// Whether the caller may be the process `pid`, which has held a lock from the time `since`, or descend from it
+    /// through a child that was started under the lock.
     pub fn may_stem_from(&self, pid: u32, since: Ticks) -> bool {
         let processes = match self {
             Lineage::Known(processes) => processes,
@@ -64,7 +58,6 @@ impl Lineage {
         let is_holder = |process: &Process| process.pid == pid && process.started <= since;
         match processes.iter().position(is_holder) {
             None => false,
-            // The caller is the holder itself.
             Some(0) => true,
             Some(position) => {
                 let child_of_holder = &processes[position - 1];
@@ -83,8 +76,8 @@ impl Lineage {
         guards.any(|guard| match GuardState::read(guard) {
             GuardState::Guarding => false,
             GuardState::LockLost => true,
-            // A killed guard no longer protects the lock. A guard ends normally only when no other process has its SID
-            // (the id that setsid(2) assigns). So the guard was killed if the caller still runs with that SID.
+            // A killed guard no longer protects the lock. A guard ends normally only when no other process has its SID.
+            // So it was killed if the caller still runs with that SID.
             GuardState::Ended => present_sid(caller) == Some(guard.sid),
         })
     }
@@ -93,7 +86,6 @@ impl Lineage {
 enum GuardState {
     Guarding,
     LockLost,
-    /// The guard has ended normally, or was killed.
     Ended,
 }
 

@@ -1,7 +1,5 @@
-//! Reads which mounts a calling thread sees. A caller in a container has its own mount namespace, where parts of the
-//! tree may be bind-mounted, and other file systems may be mounted on directories of the tree.
-//!
-//! `tid` is the id of the caller, and `device` is the major and minor number of this keelfs mount (`None`: unknown).
+//! Reads which mounts a caller sees in its mount namespace. `device` is the major and minor number of this keelfs mount
+//! (`None`: unknown).
 
 use super::UNKNOWN_THREAD;
 use crate::mount::table::{self, MountEntry};
@@ -19,8 +17,7 @@ pub enum MountPoint {
     NameOnly(OsString),
 }
 
-/// The directory in `/proc` that shows the mounts of this caller. If `/proc` cannot show the caller, the mount's own
-/// process stands in for it.
+/// If `/proc` cannot show the caller, the mount's own process stands in for it.
 fn directory_of(tid: u32) -> PathBuf {
     match proc::path(tid, "") {
         Some(directory) if tid != UNKNOWN_THREAD => directory,
@@ -28,7 +25,6 @@ fn directory_of(tid: u32) -> PathBuf {
     }
 }
 
-/// The mount points in the file system with this device, as the caller sees them.
 pub fn mount_points_in(tid: u32, device: Option<(u32, u32)>) -> Vec<MountPoint> {
     // The table gives a mount point of which only the name is known as a relative path.
     let classify = |path: PathBuf| {
@@ -50,7 +46,7 @@ pub fn has_mounted(tid: u32, device: Option<(u32, u32)>, ino: Ino) -> bool {
     let is_nested =
         |mount: &MountEntry| mounts.iter().any(|above| mount.path != above.path && mount.path.starts_with(&above.path));
     mounts.iter().filter(|mount| !is_nested(mount)).any(|mount| {
-        // `/proc/<tid>/root` leads into the caller's namespace. With `STATX_DONT_SYNC`, the kernel sends no request.
+        // With `STATX_DONT_SYNC`, the kernel sends no request.
         let relative = mount.path.strip_prefix("/").unwrap_or(&mount.path);
         let path = process.join("root").join(relative);
         let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT, StatxFlags::INO);

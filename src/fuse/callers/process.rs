@@ -1,7 +1,4 @@
-//! One process, as `/proc/<pid>/stat` shows it. The mount reads this to find out which callers are affected when a lock
-//! is lost, or when the changes that write-behind has queued are lost.
-//!
-//! The *SID* of a process is the id that setsid(2) assigns, and that children inherit.
+//! One process, as `/proc/<pid>/stat` shows it.
 
 use super::UNKNOWN_THREAD;
 use keelfs_base::{cgroup, proc};
@@ -10,17 +7,16 @@ use serde::{Deserialize, Serialize};
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-/// A walk from a process to its ancestors ends after this many processes.
 pub const GENERATIONS_MAX: usize = 128;
 /// The unit of times in `/proc/<pid>/stat` (`USER_HZ`).
 const TICK: Duration = Duration::from_millis(10);
-/// The SID that this module gives to all threads of the kernel: the process id of their parent `kthreadd`. `/proc`
-/// shows the SID 0 for these threads, which would mix them up with the processes that init starts without `setsid`.
+/// The SID that this module gives to all threads of the kernel: the process id of `kthreadd`. `/proc` shows 0, which
+/// would mix them up with the processes that init starts without `setsid`.
 const KERNEL_SID: u32 = 2;
-/// A text for users shows only this many characters of a cgroup's name, which for a container has an id of 64 digits.
+/// The name of a container's cgroup has an id of 64 digits.
 const CGROUP_CHARACTERS_SHOWN: usize = 48;
 
-/// A time since the boot, in the unit in which `/proc` shows the start of a process.
+/// A time since the boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ticks(u64);
 
@@ -30,8 +26,7 @@ impl Ticks {
     }
 }
 
-/// A process. The kernel gives all callers from other pid namespaces the id 0, so the mount cannot tell them apart. The
-/// default value stands for all of them, as one process with the id 0 that has run since the boot.
+/// The default value stands for all callers in other pid namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Process {
     pub pid: u32,
@@ -48,10 +43,8 @@ pub struct Process {
 }
 
 impl Process {
-    /// Read a process from `/proc`. `None`: `/proc` does not show it.
-    ///
-    /// This blocks while the process is in `execve` (`do_task_stat` in fs/proc/array.c). That `execve` may in turn wait
-    /// for a reply of this mount.
+    /// Blocks while the process is in `execve` (`do_task_stat` in fs/proc/array.c). That `execve` may in turn wait for
+    /// a reply of this mount.
     pub fn read(pid: u32) -> Option<Process> {
         let stat: Stat = proc::parse(pid, "stat")?;
         let is_kernel_thread = stat.flags & StatFlags::PF_KTHREAD.bits() != 0;
@@ -67,7 +60,7 @@ impl Process {
         })
     }
 
-    /// The process of a caller. `None`: it cannot be identified. Blocks as [`Process::read`] does.
+    /// Blocks as [`Process::read`] does.
     pub(crate) fn of_thread(tid: u32) -> Option<Process> {
         if tid == UNKNOWN_THREAD { Some(Process::default()) } else { Process::read(proc::process_of(tid)?) }
     }
@@ -75,8 +68,8 @@ impl Process {
     /// The process that had the id `pid` at the time `since`, if it still runs. A process that has started later has
     /// only reused the id. Blocks as [`Process::read`] does.
     pub(crate) fn still_running(pid: u32, since: Ticks) -> Option<Process> {
-        // `read` would fail for the id 0, which stands for other pid namespaces. `of_thread` handles that id, and
-        // accepts any other process id too, because a process has the id of its main thread.
+        // Unlike `read`, `of_thread` handles the id 0. It accepts a process id, because that is the id of the main
+        // thread.
         Process::of_thread(pid).filter(|process| process.started <= since && !process.is_zombie)
     }
 
@@ -90,10 +83,8 @@ impl Process {
         std::iter::successors(Some(self), Process::parent).take(GENERATIONS_MAX)
     }
 
-    /// Whether this process was forked from `parent`, has not called `execve` since, and still runs.
-    ///
-    /// The present parent need not be the process that forked: a daemon, whose first parent has ended, is adopted by
-    /// another process. Only a real copy has its stack at the same address as its parent.
+    /// Whether this process was forked from `parent`, has not called `execve` since, and still runs. The present parent
+    /// may only have adopted it; a real copy has its stack at the same address.
     pub fn is_copy_of(&self, parent: &Process) -> bool {
         let is_forked_from_parent = match (self.stack, parent.stack) {
             (Some(own), Some(of_parent)) => own == of_parent,

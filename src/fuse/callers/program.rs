@@ -1,19 +1,18 @@
-//! The program to which a calling thread belongs. When changes in the queue of write-behind are lost, the mount refuses
-//! whole programs, so that the next command of a script does not build on the lost changes of the last one.
+//! The program to which a caller belongs. When queued changes are lost, the mount refuses whole programs, so that the
+//! next command of a script does not build on the lost changes of the last one.
 //!
-//! A *program* is all processes with one SID (the id that setsid(2) assigns), such as a login, a service or a
-//! container. It also includes its *helpers*, which run under a SID of their own:
+//! A *program* is all processes with one SID, such as a login, a service or a container. It also includes its
+//! *helpers*, which run under a SID of their own:
 //!
 //! * processes that it has started by `fork` without `exec`, in its own cgroup, as PostgreSQL does for each connection;
 //! * processes that it has started through `su` or `sudo`.
 //!
 //! One process stands for each SID, its *head*. That is the SID's *leader*, whose process id equals the SID. If the
-//! leader has ended, it is the oldest ancestor that has the SID. To find a caller's program, the mount goes from the
-//! caller to the head of its SID. If that head is a helper, the mount continues in the same way from the head's parent.
+//! leader has ended, it is the oldest ancestor that has the SID.
 //!
 //! Decision: a cgroup is not a program. `cron.service` and many containers start independent programs for months, and a
-//! loss would refuse all the later ones. The mount uses a program's cgroup only to spare it: a service in another
-//! cgroup has nothing to do with the programs that have lost changes.
+//! loss would refuse all the later ones. The mount uses the cgroup only to spare a service that has nothing to do with
+//! the programs that have lost changes.
 
 use super::UNKNOWN_THREAD;
 use super::process::{GENERATIONS_MAX, Process, Ticks};
@@ -23,11 +22,11 @@ use xxhash_rust::xxh3::xxh3_64;
 /// These tools may run a command under a new SID, while the program that has called them waits for the command.
 const USER_SWITCHERS: [&str; 3] = ["su", "sudo", "runuser"];
 
-/// The program of one caller. The default value stands for a caller that cannot be identified.
+/// The default value stands for a caller that cannot be identified.
 #[derive(Debug, Default)]
 pub struct Program {
-    /// The heads of the program's SIDs. The first is the head of the caller's SID. Each further head belongs to the SID
-    /// that has started the preceding head as a helper.
+    /// The first is the head of the caller's SID. Each further head belongs to the SID that has started the preceding
+    /// head as a helper.
     heads: Vec<Process>,
     /// A hash of the path of the program's cgroup.
     pub cgroup: u64,
@@ -36,12 +35,11 @@ pub struct Program {
 }
 
 impl Program {
-    /// Read the program from `/proc`, which blocks while one of the processes concerned is in `execve`.
+    /// Blocks while one of the processes concerned is in `execve`.
     pub(crate) fn of_thread(tid: u32) -> Program {
         let callers_head = Process::of_thread(tid).map(head_of_sid);
         let heads = std::iter::successors(callers_head, |head| parent_of_helper(head).map(head_of_sid));
         let heads: Vec<Process> = heads.take(GENERATIONS_MAX).collect();
-        // The program began with its last head, so take that head's cgroup. If it is unknown, use the root cgroup.
         let cgroup = heads.last().and_then(|head| cgroup::of(head.pid)).unwrap_or_else(|| "/".into());
         let is_service = cgroup::is_service(&cgroup);
         Program { heads, cgroup: xxh3_64(cgroup.as_bytes()), is_service }
@@ -52,13 +50,12 @@ impl Program {
         self.heads.last()
     }
 
-    /// The SIDs of the program. That of the caller comes first.
+    /// The caller's SID comes first.
     pub fn sids(&self) -> impl Iterator<Item = u32> {
         self.heads.iter().map(|head| head.sid)
     }
 
-    /// The caller's SID, if the SID's leader still runs. All threads with that SID then have the same head, and so the
-    /// same program.
+    /// The caller's SID, if its leader still runs. All threads with that SID then have the same program.
     pub(crate) fn sid_with_leader(&self) -> Option<u32> {
         let head = self.heads.first()?;
         // An id of 0 stands for a process outside the mount's pid namespace, so two such ids need not be one process.
@@ -66,13 +63,11 @@ impl Program {
         is_leader.then_some(head.sid)
     }
 
-    /// Whether the caller is a thread of the kernel that works for any program, as for a loop device.
     pub(crate) fn is_kernel_worker(&self) -> bool {
         self.heads.iter().any(Process::is_kernel_worker)
     }
 
-    /// Whether the program may have existed at the time `at`, under one of the SIDs that `is_wanted_sid` selects. The
-    /// result is always true for a caller that cannot be identified, and never for a worker of the kernel.
+    /// Whether the program may have existed at the time `at`, under one of the wanted SIDs.
     pub(crate) fn may_have_run(&self, at: Ticks, is_wanted_sid: impl Fn(u32) -> bool) -> bool {
         let is_unidentified = self.heads.is_empty();
         let has_run = |head: &Process| head.started <= at && is_wanted_sid(head.sid) && !head.is_kernel_worker();
@@ -80,10 +75,8 @@ impl Program {
     }
 }
 
-/// The head of a process's SID: its leader, or if the leader has ended, the oldest ancestor with that SID.
 fn head_of_sid(member: Process) -> Process {
-    // All threads of the kernel have one SID, whose leader began at the boot. With that leader as their head, they
-    // would all seem to have run since the boot. So each of them is its own head.
+    // With the leader of their SID as their head, all threads of the kernel would seem to have run since the boot.
     if member.is_kernel_thread() {
         return member;
     }
@@ -93,7 +86,7 @@ fn head_of_sid(member: Process) -> Process {
     leader.or_else(oldest_ancestor).unwrap_or(member)
 }
 
-/// The parent of this head, if the head is a helper of another SID. `None`: the program begins with this head.
+/// `None`: the program begins with this head.
 fn parent_of_helper(head: &Process) -> Option<Process> {
     let parent = head.parent().filter(|parent| parent.sid != head.sid)?;
     let is_fork_in_same_cgroup = head.is_copy_of(&parent) && cgroup::of(head.pid) == cgroup::of(parent.pid);

@@ -1,7 +1,6 @@
-//! The state that the mount keeps about its [replay process](crate::replay). That child process repeats the changes of
-//! other mounts as system calls, so that the kernel raises inotify events.
+//! The state that the mount keeps about its [replay process](crate::replay).
 //!
-//! For example, another mount has removed `a`. The replay process calls `unlink("a")`, which succeeds only if its
+//! Suppose that another mount has removed `a`. The replay process calls `unlink("a")`, which succeeds only if its
 //! lookup still finds `a`. So during that call, the mount *shows* this one process the name as it was before. The name
 //! leads to the real inode, or to a *placeholder*: an inode that exists only in the kernel.
 //!
@@ -20,22 +19,19 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The lowest inode number of a placeholder. The inodes of the tree all have lower numbers.
+/// The inodes of the tree all have lower numbers.
 const FIRST_PLACEHOLDER: u64 = 1 << 62;
-/// The longest time for which a `stat` of a removed directory waits for the replay. The wait needs a limit, because the
-/// waiting program may hold a lock in the kernel that the replay process needs.
+/// The wait for the replay needs a limit, because the waiting program may hold a lock in the kernel that the replay
+/// process needs.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
-/// The value of [`ReplayState::pid`] while no replay process runs.
 const NO_PROCESS: u32 = 0;
 
-/// A name that the replay process is shown as it was before a change.
 #[derive(Clone)]
 pub struct ShownName {
     pub at: Location,
     pub shown: Shown,
 }
 
-/// What a lookup of the replay process finds at a shown name.
 #[derive(Clone, Copy)]
 pub enum Shown {
     Missing,
@@ -43,10 +39,8 @@ pub enum Shown {
     Inode(Ino),
 }
 
-/// How far the replay has come.
 #[derive(Clone, Copy, Default)]
 pub enum ReplayProgress {
-    /// The mount is not following the events, so there is nothing to wait for.
     #[default]
     NotFollowing,
     /// The events of this log entry and of all earlier ones are raised.
@@ -55,21 +49,18 @@ pub enum ReplayProgress {
 
 #[derive(Default)]
 pub struct ReplayState {
-    /// The id of the replay process, or [`NO_PROCESS`].
     pid: AtomicU32,
     /// The names that are shown during the current system call of the process.
     names: Mutex<Vec<ShownName>>,
-    /// How many inode numbers the placeholders have used up.
     used_numbers: AtomicU64,
-    /// The inode for which the current system call has sent a `setattr` request. The kernel accepts the reply to a
-    /// `setattr` even after a newer reply, which could bring an old size back. So the mount holds back replies with a
-    /// larger size for this inode, and lets them go when the system call has returned.
+    /// The inode for which the current system call has sent a `setattr`. The kernel accepts the reply to a `setattr`
+    /// even after a newer reply, which could bring an old size back. So the mount holds back replies with a larger size
+    /// until the system call has returned.
     setattr_inode: Mutex<Option<Ino>>,
     progress: watch::Sender<ReplayProgress>,
 }
 
 impl ReplayState {
-    /// Recognize the requests of the process with this id as those of the replay process.
     pub fn register_process(&self, pid: u32) {
         self.pid.store(pid, SeqCst);
     }
@@ -79,18 +70,15 @@ impl ReplayState {
         self.pid.store(NO_PROCESS, SeqCst);
     }
 
-    /// Whether this thread is the replay process. The id of an unknown thread equals [`NO_PROCESS`], and must not
-    /// match.
+    /// The id of an unknown thread equals [`NO_PROCESS`], and must not match.
     pub fn is_replay(&self, tid: u32) -> bool {
         tid != UNKNOWN_THREAD && tid == self.pid.load(SeqCst)
     }
 
-    /// Set the names that are shown during the next system call of the process.
     pub fn show(&self, names: Vec<ShownName>) {
         *self.names.lock() = names;
     }
 
-    /// What the process is shown at this name, if the name is among the shown names.
     pub fn shown(&self, parent: Ino, name: &Name) -> Option<Shown> {
         let names = self.names.lock();
         let found = names.iter().find(|candidate| candidate.at.parent == parent && candidate.at.name == *name)?;
@@ -105,13 +93,11 @@ impl ReplayState {
         self.setattr_inode.lock().take()
     }
 
-    /// Wake the requests that wait in [`ReplayState::replayed`] for this progress.
     pub fn publish_progress(&self, progress: ReplayProgress) {
         self.progress.send_replace(progress);
     }
 
-    /// Wait until the events of this entry are raised, for [`CATCH_UP_TIME`] at most. Returns at once if the mount is
-    /// not following the events.
+    /// Wait until the events of this entry are raised.
     pub async fn replayed(&self, index: LogIndex) {
         let mut progress = self.progress.subscribe();
         let caught_up = progress.wait_for(|progress| match *progress {
@@ -121,15 +107,13 @@ impl ReplayState {
         let _ = tokio::time::timeout(CATCH_UP_TIME, caught_up).await;
     }
 
-    /// The inode number of a new placeholder. Each placeholder uses up two numbers, so that its number can encode its
-    /// kind: a directory gets the odd one. Any other `kind` gets the even one, which stands for a regular file.
+    /// The number of a placeholder encodes its kind: odd for a directory, even for a regular file.
     pub fn new_placeholder(&self, kind: FileKind) -> Ino {
         let even = FIRST_PLACEHOLDER + self.used_numbers.fetch_add(2, SeqCst);
         Ino(if kind == FileKind::Directory { even + 1 } else { even })
     }
 }
 
-/// The kind of a placeholder. `None`: the inode is no placeholder.
 pub fn placeholder_kind(ino: Ino) -> Option<FileKind> {
     if ino.0 < FIRST_PLACEHOLDER {
         return None;

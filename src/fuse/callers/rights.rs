@@ -1,42 +1,29 @@
-//! Checks of permissions that need a caller's supplementary groups or capabilities.
-//!
-//! A FUSE request contains only the id of the calling thread (`tid`), and one user and group (the `credentials`). So
-//! the mount reads the rest from `/proc/<tid>`, while the caller waits for the reply.
+//! Checks of permissions that need a caller's supplementary groups or capabilities, which only `/proc` shows.
 //!
 //! As in the kernel (`capable_wrt_inode_uidgid`), a capability applies only to files whose owner and group are mapped
-//! in the caller's user namespace. So root in a container may change the files of the container's users.
+//! in the caller's user namespace.
 //!
 //! In two cases, the caller's rights stay *unknown*. Unless a function says otherwise, it then assumes the following:
 //!
-//! * `/proc` does not show the thread, as in a pid namespace that the mount cannot see. The caller is assumed to have
-//!   no supplementary groups and no capabilities.
-//! * The request has another user's credentials, so `/proc` shows the rights of the wrong user. overlayfs sends such
-//!   requests, because it acts as the user who has mounted the overlay. That user is assumed to have all capabilities
-//!   if it is root in the thread's user namespace, and otherwise none.
+//! * `/proc` does not show the thread. The caller has no supplementary groups and no capabilities.
+//! * The request has another user's credentials, as from overlayfs, which acts as the user who has mounted the overlay.
+//!   That user has all capabilities if it is root in the thread's user namespace, and otherwise none.
 
 use keelfs_base::proc::{self, field, status};
 use keelfs_fs::{Attributes, Credentials, FileKind};
 
-/// The permission bits of one class of users.
 pub const READ: u32 = 0o4;
 pub const WRITE: u32 = 0o2;
 pub const EXECUTE: u32 = 0o1;
 
-/// capabilities(7): change the owner and group of any file.
+/// These bits are described in capabilities(7).
 const CAP_CHOWN: u64 = 1;
-/// capabilities(7): bypass all permission bits.
 const CAP_DAC_OVERRIDE: u64 = 1 << 1;
-/// capabilities(7): bypass the permission bits for reading and for searching.
 const CAP_DAC_READ_SEARCH: u64 = 1 << 2;
-/// capabilities(7): perform operations that are reserved for the owner of a file.
 const CAP_FOWNER: u64 = 1 << 3;
-/// capabilities(7): keep the setuid and setgid bits of a file that is modified.
 const CAP_FSETID: u64 = 1 << 4;
-/// capabilities(7): among other things, read and write `trusted.*` attributes.
 const CAP_SYS_ADMIN: u64 = 1 << 21;
 
-/// Whether the file's mode, its `acl` or a capability grants the caller the permission bits `wanted`.
-///
 /// This repeats a check that the kernel has already passed. So a caller whose rights are unknown is admitted.
 pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, acl: Option<&[u8]>, wanted: u32) -> bool {
     // Reading the groups takes as long as the rest of a request, so avoid it where they cannot matter.
@@ -54,22 +41,20 @@ pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, acl: Op
     thread.has(capabilities, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
 }
 
-/// Whether the file's mode grants this user the permission bits `wanted` both inside and outside the file's group.
 fn mode_grants_in_any_group(file: &Attributes, uid: u32, wanted: u32) -> bool {
     let grants_to_non_member = file.grants(None, uid, |_| false, wanted);
     grants_to_non_member && file.grants(None, uid, |_| true, wanted)
 }
 
-/// The capabilities of which any one grants the permission bits `wanted` for this file.
+/// Any one of these capabilities is enough.
 fn capabilities_that_grant(file: &Attributes, wanted: u32) -> u64 {
     let only_reads = wanted == READ;
     let reads_or_searches_directory = file.kind == FileKind::Directory && wanted & WRITE == 0;
     if only_reads || reads_or_searches_directory { CAP_DAC_OVERRIDE | CAP_DAC_READ_SEARCH } else { CAP_DAC_OVERRIDE }
 }
 
-/// Whether the setgid bit of this file stays when the caller changes the file: `in_group_or_capable` in the kernel. If
-/// `/proc` does not show the thread, only the group of the request counts. If it does, the thread's supplementary
-/// groups count too, even if the request has another user's credentials.
+/// As `in_group_or_capable` in the kernel. The thread's supplementary groups count even if the request has another
+/// user's credentials.
 pub fn may_keep_setgid(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
     if credentials.gid == file.gid {
         return true;
@@ -79,26 +64,22 @@ pub fn may_keep_setgid(tid: u32, credentials: Credentials, file: &Attributes) ->
         || thread.has(CAP_FSETID, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
 }
 
-/// Whether a capability lets the caller do what only the owner of this file may: `inode_owner_or_capable` in the
-/// kernel, which does not require that the group is mapped.
+/// As `inode_owner_or_capable` in the kernel, which does not require that the group is mapped.
 pub fn may_act_as_owner(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
     caller_has(tid, CAP_FOWNER, credentials, |namespace| namespace.maps_owner(file))
 }
 
-/// Whether the caller is root, and `/proc` does not show its thread. Such a caller is assumed to have all capabilities.
+/// Such a caller is assumed to have all capabilities.
 pub fn is_unknown_root(tid: u32, credentials: Credentials) -> bool {
     credentials.uid == 0 && ThreadRights::read(tid).is_none()
 }
 
-/// Whether a capability lets the caller remove this file from a sticky directory of another user.
 pub fn may_override_sticky(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
     caller_has(tid, CAP_FOWNER, credentials, |namespace| namespace.maps(file))
 }
 
-/// Whether a capability lets the thread itself modify files without clearing their setuid and setgid bits.
-///
-/// Unlike the other checks, this one does not depend on the file. The capability counts only in a user namespace in
-/// which this machine's root is mapped, and so not in a rootless container.
+/// Whether the thread may modify files without clearing their setuid and setgid bits. The capability counts only in a
+/// user namespace in which this machine's root is mapped, and so not in a rootless container.
 ///
 /// The answer is no if the request has another user's credentials: a user's write through overlayfs must clear the
 /// bits, although it comes as root.
@@ -108,14 +89,12 @@ pub fn may_keep_setuid(tid: u32, credentials: Credentials) -> bool {
     thread.has(CAP_FSETID, credentials, || UserNamespace::of(tid), maps_root)
 }
 
-/// Whether a capability lets the caller change the owner and group of this file.
 pub fn may_change_owner(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
     caller_has(tid, CAP_CHOWN, credentials, |namespace| namespace.maps(file))
 }
 
-/// Whether the caller administers this machine, and so may read `trusted.*` attributes and change quotas. The kernel
-/// refuses this to root without the capability `CAP_SYS_ADMIN` (as in most containers) and to root in a user namespace.
-/// If the caller's rights are unknown, it counts as an administrator if it is root.
+/// Whether the caller may read `trusted.*` attributes and change quotas. The kernel refuses this to root without
+/// `CAP_SYS_ADMIN` (as in most containers) and to root in a user namespace.
 pub fn is_administrator(tid: u32, credentials: Credentials) -> bool {
     match ThreadRights::read_if_own(tid, credentials) {
         Some(thread) => thread.capabilities & CAP_SYS_ADMIN != 0 && is_in_our_namespace(tid),
@@ -123,8 +102,6 @@ pub fn is_administrator(tid: u32, credentials: Credentials) -> bool {
     }
 }
 
-/// Read the caller's rights, and check them with [`ThreadRights::has`]. A thread that `/proc` does not show has no
-/// capability.
 fn caller_has(
     tid: u32,
     capability: u64,
@@ -146,12 +123,10 @@ struct ThreadRights {
 }
 
 impl ThreadRights {
-    /// `None`: `/proc` does not show the thread.
     fn read(tid: u32) -> Option<ThreadRights> {
         ThreadRights::parse(&status(tid)?)
     }
 
-    /// As [`ThreadRights::read`], but only if the request carries the thread's own credentials.
     fn read_if_own(tid: u32, credentials: Credentials) -> Option<ThreadRights> {
         ThreadRights::read(tid).filter(|thread| thread.owns(credentials))
     }
@@ -165,15 +140,12 @@ impl ThreadRights {
         Some(ThreadRights { uid, groups, capabilities })
     }
 
-    /// Whether these credentials are of the thread's own user. Those in a request of overlayfs need not be.
     fn owns(&self, credentials: Credentials) -> bool {
         self.uid == credentials.uid
     }
 
     /// Whether the caller has one of the bits in `capability`, and may use it for the file in question.
-    ///
-    /// `read_namespace` returns the caller's user namespace. It is called only if needed, because most callers have no
-    /// capability. `is_valid_in` tells whether a capability in that namespace applies to the file.
+    /// `read_namespace` is called only if needed, because most callers have no capability.
     fn has(
         &self,
         capability: u64,
@@ -185,15 +157,13 @@ impl ThreadRights {
             let has_bit = self.capabilities & capability != 0;
             return has_bit && read_namespace().is_some_and(|namespace| is_valid_in(&namespace));
         }
-        // For another user's credentials, `/proc` shows no bits to test. So assume that the root of the namespace has
-        // all, and other users have none.
+        // For another user's credentials, `/proc` shows no bits to test.
         let Some(namespace) = read_namespace() else { return false };
         let is_root_there = namespace.uids.inside(credentials.uid) == Some(0);
         is_valid_in(&namespace) && is_root_there
     }
 }
 
-/// The user and group ids that are mapped in a user namespace.
 struct UserNamespace {
     uids: IdMap,
     gids: IdMap,
@@ -212,13 +182,11 @@ impl UserNamespace {
         self.uids.inside(file.uid).is_some()
     }
 
-    /// Whether both the owner and the group of the file are mapped.
     fn maps(&self, file: &Attributes) -> bool {
         self.maps_owner(file) && self.gids.inside(file.gid).is_some()
     }
 }
 
-/// Whether the thread is in the same user namespace as the mount's process.
 fn is_in_our_namespace(tid: u32) -> bool {
     let namespace = |tid| proc::path(tid, "ns/user")?.read_link().ok();
     namespace(std::process::id()).is_some_and(|ours| namespace(tid) == Some(ours))
@@ -229,7 +197,6 @@ fn is_in_our_namespace(tid: u32) -> bool {
 struct IdMap(Vec<[u32; 3]>);
 
 impl IdMap {
-    /// The map in which each id stands for itself.
     fn all() -> IdMap {
         IdMap(vec![[0, 0, u32::MAX]])
     }
@@ -242,7 +209,7 @@ impl IdMap {
         text.lines().map(range).collect::<Option<_>>().map(IdMap)
     }
 
-    /// Translate an id from outside the namespace to the id inside. `None`: the id is not mapped.
+    /// `None`: the id is not mapped.
     fn inside(&self, id: u32) -> Option<u32> {
         self.0.iter().find_map(|[inside, outside, count]| {
             let offset = id.checked_sub(*outside).filter(|offset| offset < count)?;

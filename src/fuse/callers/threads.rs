@@ -1,12 +1,8 @@
-//! Finds out when a reply of the mount has taken effect in the kernel, by watching the thread that gets the reply.
+//! Finds out when a reply has taken effect in the kernel, by watching the thread that gets the reply.
 //!
-//! A program's thread sleeps until the mount replies to its request. The reply wakes the thread, which then stores the
-//! reply in the kernel's caches. Such a short piece of kernel code, in which a thread cannot sleep, is a *section*. It
-//! takes microseconds, but the thread may get no processor for a long time. The kernel does not report when the thread
-//! is done.
-//!
-//! From the wake-up to the end of the section, the thread is *awake*, and stays in the kernel. So each of these proves
-//! that it has left the section:
+//! The reply wakes the thread, which then stores the reply in the kernel's caches. Such a short piece of kernel code,
+//! in which a thread cannot sleep, is a *section*. It takes microseconds, but the thread may get no processor for a
+//! long time. Each of these proves that the thread has left the section:
 //!
 //! * The thread has slept again.
 //! * The kernel's timer interrupt has found the thread in user mode.
@@ -21,9 +17,8 @@ use keelfs_proxy::since_boot;
 use procfs_core::process::Schedstat;
 use std::time::Duration;
 
-/// The run time that is taken to be enough for a section, which needs only microseconds. A cgroup's limit on processor
-/// time may grant a thread as little as this in each period. With a higher value, such a thread would need several
-/// periods to reach it.
+/// The run time that is taken to be enough for a section. A cgroup's limit may give a thread as little as this in each
+/// period, so a higher value would need several periods.
 const SECTION_TIME: Duration = Duration::from_millis(1);
 /// As [`SECTION_TIME`], if the thread may have been on a processor when its run time was first read. The kernel then
 /// shows a run time that is too low by up to 4 ms, the interval of its timer interrupt.
@@ -34,9 +29,8 @@ const CPUCLOCK_VIRT: libc::clockid_t = 1;
 /// The counters of a thread at a moment when it was running, or waiting for a processor.
 pub struct Awake {
     tid: u32,
-    /// How often the thread has slept.
     sleeps: u64,
-    /// Its time in user mode. `None`: the process has other threads, and the kernel shows only the sum of their times.
+    /// `None`: the process has other threads, and the kernel shows only the sum of their times.
     user_time: Option<Duration>,
 }
 
@@ -53,7 +47,7 @@ impl Awake {
         Some(Awake { tid, sleeps, user_time })
     }
 
-    /// Whether the thread may still be in the section in which it was when `self` was read: it has given neither proof.
+    /// Whether the thread may still be in the section in which it was when `self` was read.
     pub fn may_be_stalled(&self) -> bool {
         let Some(now) = Awake::of(self.tid) else { return false };
         let has_slept = now.sleeps != self.sleeps;
@@ -62,8 +56,8 @@ impl Awake {
     }
 }
 
-/// The time that a process has spent in user mode, counted by the timer interrupts that have found it there. The user
-/// time in `/proc` would be no proof, because the kernel computes that figure as a share of the run time.
+/// The time in user mode, as counted by timer interrupts. The user time in `/proc` would be no proof, because the
+/// kernel computes it as a share of the run time.
 fn user_time(pid: u32) -> Option<Duration> {
     // The id of a process's clock, as `make_process_cpuclock` in the kernel builds it.
     let clock = (!(pid as libc::clockid_t) << 3) | CPUCLOCK_VIRT;
@@ -73,12 +67,11 @@ fn user_time(pid: u32) -> Option<Duration> {
     is_read.then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
-/// How much a thread had run at one moment. The mount reads this while the thread waits for a reply, and later compares
-/// it with a new reading.
+/// How much a thread had run while it waited for a reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     pub tid: u32,
-    /// When this value was read, since the boot.
+    /// Since the boot.
     read_at: Duration,
     run_time: Duration,
     /// How often the thread has got a processor.
@@ -90,7 +83,7 @@ impl Progress {
     pub fn of(tid: u32) -> Option<Progress> {
         let counts: Schedstat = proc::parse(tid, "schedstat")?;
         let run_time = Duration::from_nanos(counts.sum_exec_runtime);
-        // The thread has sent a request, so it has run. If `/proc` shows zero nevertheless, the figure is of no use.
+        // The thread has sent a request, so a run time of zero is wrong.
         if run_time.is_zero() {
             return None;
         }
@@ -98,10 +91,7 @@ impl Progress {
     }
 
     /// Whether the thread has processed the reply for which it waited when `self` was read. That reply must have been
-    /// sent since.
-    ///
-    /// The reply has woken the thread, so the thread has processed it if the thread sleeps again, or has ended. Once
-    /// `patience` has passed since the reading, enough run time counts too.
+    /// sent since. Once `patience` has passed since the reading, enough run time counts too.
     pub(crate) fn has_processed_reply(self, patience: Duration) -> bool {
         let is_overdue = since_boot() >= self.read_at + patience;
         let is_awake = Awake::of(self.tid).is_some();
@@ -109,11 +99,9 @@ impl Progress {
         !is_awake || (is_overdue && has_run())
     }
 
-    /// Whether the thread has run for a whole section between the `earlier` reading and this one.
     fn has_run_since(self, earlier: Progress) -> bool {
-        // A thread that waits for a reply is usually off the processor, where the kernel shows its exact run time, and
-        // needs a new turn to continue. If it has run without a new turn, it was still on a processor at the earlier
-        // reading. That reading may then be too low, so a part of the difference may lie before it.
+        // A thread that has run without a new turn was still on a processor at the earlier reading, which may then be
+        // too low.
         let has_new_turn = self.turns > earlier.turns;
         let needed = if has_new_turn { SECTION_TIME } else { SECTION_TIME_IF_RUNNING };
         self.run_time >= earlier.run_time + needed
@@ -122,7 +110,6 @@ impl Progress {
 
 #[cfg(test)]
 impl Progress {
-    /// A reading for a simulated thread, of which only the id matters.
     pub(crate) fn of_model(tid: u32) -> Progress {
         Progress { tid, ..Progress::default() }
     }

@@ -1,13 +1,6 @@
-//! Records which programs have lost changes, so that the mount can make their later calls fail.
-//!
-//! With write-behind, a mount confirms a change at once, and queues it for the cluster. A *loss* is a moment at which
-//! such queued changes were lost. Besides the losses, the record lists the *writers*: the programs that have changes in
-//! the queue now. A program, such as a login or a service, is identified by the *SIDs* of its processes, which are the
-//! ids that setsid(2) assigns.
-//!
-//! The mount stores the record in a small local file, its [queue marker](super::queue_marker). If the mount is killed,
-//! the next mount reads the record, and counts the kill as one more loss for those writers. [`losses`](super::losses)
-//! has the rules for programs after a loss.
+//! The record of a mount's [losses](super::losses) and present writers, which the mount stores in its [queue
+//! marker](super::queue_marker). If the mount is killed, the next mount counts the kill as one more loss for those
+//! writers.
 
 use crate::callers::process::{Process, Ticks};
 use crate::callers::program::Program;
@@ -15,9 +8,8 @@ use keelfs_fs::Ino;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// If a record has more losses than this, its two oldest losses are merged.
+/// Beyond this number, the two oldest losses are merged.
 const LOSSES_MAX: usize = 16;
-/// If a set of writers would have more SIDs than this, it counts as including every program.
 const WRITERS_MAX: usize = 256;
 
 /// The content of a queue marker, as JSON. The format must stay readable: the next mount may be of another release.
@@ -25,20 +17,17 @@ const WRITERS_MAX: usize = 256;
 pub struct LossRecord {
     /// Oldest first.
     pub losses: Vec<Loss>,
-    /// Who has changes in the queue.
     pub writers: Writers,
 }
 
-/// One loss of queued changes.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Loss {
     pub at: Ticks,
-    /// The programs that had changes in the queue.
     pub writers: Writers,
     /// The inodes with lost changes. `None`: they are unknown, as for a merged loss or a loss of an earlier mount.
     #[serde(skip)]
     pub inodes: Option<BTreeSet<Ino>>,
-    /// No process of the writers is left, so the mount need not search `/proc` for them again when it reports them.
+    /// The mount need not search `/proc` for the writers again.
     #[serde(skip)]
     pub have_writers_ended: bool,
 }
@@ -70,7 +59,6 @@ impl Writers {
         self.includes_all || self.sids.contains(&sid)
     }
 
-    /// Whether this program has nothing to do with the writers: it is a service, and no writer shares its cgroup.
     fn are_unrelated_to(&self, program: &Program) -> bool {
         let may_share_cgroup = self.includes_all || self.cgroups.contains(&program.cgroup);
         program.is_service && !may_share_cgroup
@@ -95,17 +83,15 @@ impl Loss {
         Loss { at, writers, inodes, have_writers_ended: false }
     }
 
-    /// Whether both stand for the same loss, as two copies of it do.
     pub(crate) fn is_same_as(&self, other: &Loss) -> bool {
         self.at == other.at && self.writers == other.writers
     }
 
-    /// Whether this program may have lost changes of its own: it is one of the writers, and existed at the loss.
+    /// Whether this program may have lost changes of its own.
     pub(crate) fn may_have_hit(&self, program: &Program) -> bool {
         program.may_have_run(self.at, |sid| self.writers.includes(sid))
     }
 
-    /// Whether this inode is known to have lost changes.
     pub(crate) fn has_lost_changes_of(&self, ino: Ino) -> bool {
         self.inodes.as_ref().is_some_and(|inodes| inodes.contains(&ino))
     }
@@ -124,8 +110,7 @@ impl Loss {
         if self.writers.are_unrelated_to(program) {
             return false;
         }
-        // The sync of a directory may be meant to cover the lost changes, whichever directory it is. The sync of a file
-        // may be meant to cover them only if the mount does not know which inodes have lost changes.
+        // The sync of any directory may be meant to cover the lost changes.
         let are_inodes_unknown = self.inodes.is_none();
         is_directory || are_inodes_unknown
     }
@@ -136,8 +121,8 @@ impl LossRecord {
         self.losses.push(loss);
         self.losses.sort_by_key(|loss| loss.at);
         if self.losses.len() > LOSSES_MAX {
-            // A loss concerns those of its writers that started before it. So with the later time and the writers of
-            // both, the merged loss concerns every program that either loss concerned.
+            // With the later time and the writers of both, the merged loss concerns every program that either loss
+            // concerned.
             let oldest = self.losses.remove(0);
             let merged = &mut self.losses[0];
             merged.inodes = None;
@@ -153,8 +138,7 @@ impl LossRecord {
         let damaged = LossRecord { losses: Vec::new(), writers: Writers { includes_all: true, ..Writers::default() } };
         let LossRecord { mut losses, writers } = serde_json::from_str(marker).unwrap_or(damaged);
 
-        // After a lazy unmount, the earlier mount may still run. Its marker is then read again and again, so skip the
-        // losses that this record already has.
+        // After a lazy unmount, the earlier mount may still run, and its marker is read again and again.
         losses.retain(|new| !self.losses.iter().any(|old| old.is_same_as(new)));
         for loss in losses {
             self.add(loss);
@@ -162,17 +146,15 @@ impl LossRecord {
         writers
     }
 
-    /// An earlier mount has ended, and `writers` still had changes in its queue. If there are any such writers, that
-    /// mount was killed, so record a loss.
+    /// An earlier mount that has ended with `writers` in its queue was killed.
     pub fn add_loss_if_killed(&mut self, writers: Writers) {
         if !writers.is_empty() {
             tracing::error!(
                 "the previous mount here was killed, and may have lost its last changes; restart the programs that have \
                  made them, and repeat their work"
             );
-            // A loss concerns only programs that started before it, but the time of the kill is unknown. The start of
-            // this mount's process stands in for it. The present time would also include programs that have started
-            // since and wait for this mount to come up, although they have lost nothing.
+            // The time of the kill is unknown, so the start of this process stands in for it. The present time would
+            // also include programs that have started since and wait for this mount, although they have lost nothing.
             let at = Process::read(std::process::id()).map_or_else(Ticks::now, |own| own.started);
             self.add(Loss::new(at, writers, None));
         }

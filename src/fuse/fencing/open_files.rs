@@ -1,14 +1,12 @@
 //! Who has opened each open file, and who may have written to it through a memory mapping.
 //!
-//! A lock is *lost* when the mount's session ends. The *holder* of the lock, the processes that have taken it, must
-//! then change nothing. So the mount *fences* the holder's *handles* (FUSE's numbers for open files): changes through
-//! them fail. It also fences the pages that the holder has mapped: it refuses them when the kernel writes them back.
+//! When a lock is lost, the mount fences the holder's handles, and the pages that the holder has mapped. But the kernel
+//! reports no `mmap`, and a write-back names no process, so the mount must infer who has mapped a file.
 //!
-//! But the kernel reports no `mmap`, and a write-back names no process, so the mount must infer who has mapped a file.
 //! To write to a mapping, a process needs a handle for both reading and writing, and the kernel must first have read
-//! the page from the mount. So the possible *mappers* of such a handle are the process that has opened it, and the
-//! threads that read pages through it. The mount looks them up in `/proc` as soon as a page is read, because they may
-//! have ended by the time of the write-back.
+//! the page. So the possible *mappers* of such a handle are the process that has opened it, and the threads that read
+//! pages through it. The mount looks them up in `/proc` as soon as a page is read, because they may have ended by the
+//! time of the write-back.
 
 use super::holders::LocalHolder;
 use crate::callers::lineage::Lineage;
@@ -19,10 +17,10 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 
-/// At most this many mappers are recorded for one handle.
+/// For one handle.
 const MAPPERS_MAX: usize = 64;
 
-/// The open files of the mount, by inode and handle.
+/// By inode and handle.
 #[derive(Default)]
 pub struct OpenFiles(Mutex<BTreeMap<(Ino, u64), OpenFile>>);
 
@@ -31,24 +29,23 @@ struct OpenFile {
     opened: Opening,
     /// The file is open for reading and writing, as a writable shared mapping needs.
     allows_stores: bool,
-    /// The process of each mapper with its ancestors, by the id of the mapper's thread.
+    /// By the id of the mapper's thread.
     mappers: HashMap<u32, Lineage>,
     /// A mapper has lost a lock. This stays set after the mapper unlocks, because its dirty pages stay too.
     has_fenced_pages: bool,
     /// The opener has lost a lock. This stays set after the opener unlocks, because a library may still write its
     /// buffer when it closes the file.
     is_fenced: bool,
-    /// A write-back of the file's pages has failed while this handle was open.
     has_failed_write_back: bool,
 }
 
-/// Who has opened a file. A request names only the thread, which may end before the file is closed.
+/// A request names only the thread, which may end before the file is closed.
 #[derive(Clone, Copy)]
 enum Opener {
-    /// For a writable handle: the thread's process, which the mount has looked up in `/proc`.
+    /// For a writable handle.
     Process(u32),
-    /// For a read-only handle: no data can be written through it, so the mount saves the lookup. The id equals that of
-    /// the process only for the main thread.
+    /// For a read-only handle, the mount saves the lookup in `/proc`. The id equals that of the process only for the
+    /// main thread.
     Thread(u32),
     /// The lookup has failed, so this may be any process.
     Unidentified,
@@ -70,28 +67,23 @@ impl Opener {
     }
 }
 
-/// When a file was opened.
 #[derive(Clone, Copy)]
 pub struct Opening {
-    /// The mount's session at that time.
     pub session: SessionId,
     pub at: Ticks,
 }
 
 impl OpenFile {
-    /// Whether this handle may belong to the holder of a lock: one of the holder's processes may have opened it, in the
-    /// session of the lock or in an earlier one. A handle from a later session was opened after the lock was lost.
+    /// A handle from a later session was opened after the lock was lost.
     fn belongs_to(&self, holder: &LocalHolder) -> bool {
         self.opened.session <= holder.requester.session && self.opener.may_be_one_of(holder)
     }
 
-    /// Whether a process can write through a mapping of this handle, and there is room to record it.
     fn takes_mappers(&self) -> bool {
         self.allows_stores && self.mappers.len() < MAPPERS_MAX
     }
 }
 
-/// A thread, and the handle that it uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Mapper {
     pub handle: u64,
@@ -99,7 +91,6 @@ pub struct Mapper {
 }
 
 impl OpenFiles {
-    /// Record a new handle, which the thread `tid` has opened with these `open(2)` flags.
     pub fn opened(&self, ino: Ino, handle: u64, tid: u32, flags: i32, session: SessionId) {
         let allows_stores = flags & libc::O_ACCMODE == libc::O_RDWR;
         let opener = match flags & libc::O_ACCMODE {
@@ -124,7 +115,7 @@ impl OpenFiles {
         }
     }
 
-    /// Remove a handle. Returns whether a write-back of the file has failed while the handle was open.
+    /// Returns whether a write-back of the file has failed while the handle was open.
     pub fn released(&self, ino: Ino, handle: u64) -> bool {
         let removed = self.0.lock().remove(&(ino, handle));
         removed.is_some_and(|file| file.has_failed_write_back)
@@ -138,8 +129,8 @@ impl OpenFiles {
         self.0.lock().get(&(ino, handle)).map(|file| file.opened)
     }
 
-    /// The possible mappers of this file that are not recorded yet. The mount must look them up in `/proc`, and
-    /// [add](OpenFiles::add_mapper) them. `reader`: the thread that is reading pages of the file now, if any.
+    /// The possible mappers of this file that are not recorded yet. `reader`: the thread that is reading pages of the
+    /// file now.
     pub(crate) fn unknown_mappers(&self, ino: Ino, reader: Option<Mapper>) -> Vec<Mapper> {
         let mut unknown = Vec::new();
         for (&(_, handle), file) in self.0.lock().range(handles_of(ino)) {
@@ -164,45 +155,40 @@ impl OpenFiles {
         self.0.lock().range(handles_of(ino)).flat_map(|(_, file)| file.mappers.values().cloned()).collect()
     }
 
-    /// Fence the handles that this holder had open when it lost its lock.
     pub(crate) fn fence_handles(&self, holder: &LocalHolder) {
         for file in self.0.lock().values_mut() {
             file.is_fenced |= file.belongs_to(holder);
         }
     }
 
-    /// Whether changes through this handle must fail. `lost` has the holders of lost locks that are not released yet.
+    /// `lost` has the holders of lost locks that are not released yet. [`OpenFiles::fence_handles`] sets the flag only
+    /// at the release.
     pub(crate) fn is_fenced(&self, ino: Ino, handle: u64, lost: &[LocalHolder]) -> bool {
         let files = self.0.lock();
         let Some(file) = files.get(&(ino, handle)) else { return false };
-        // `fence_handles` sets the flag only when the lost lock is released. Until then, its holder is in `lost`.
         file.is_fenced || lost.iter().any(|holder| file.belongs_to(holder))
     }
 
-    /// Fence the pages of all files that this holder of a lost lock has mapped.
     pub(crate) fn fence_pages(&self, holder: &LocalHolder) {
         for ((_, handle), file) in self.0.lock().iter_mut() {
-            // If the lock was taken through this very handle, all mappers of the handle rely on the lock.
+            // All mappers of the handle through which the lock was taken rely on the lock.
             let is_locking_handle = *handle == holder.requester.handle;
             file.has_fenced_pages |= file.mappers.values().any(|mapper| is_locking_handle || holder.includes(mapper));
         }
     }
 
-    /// The processes that have mapped a file through a handle with fenced pages.
     pub(crate) fn fenced_mappers(&self) -> Vec<Process> {
         let files = self.0.lock();
         let mappers = files.values().filter(|file| file.has_fenced_pages).flat_map(|file| file.mappers.values());
         mappers.filter_map(Lineage::process).cloned().collect()
     }
 
-    /// Whether the write-back of this file's pages must fail. All handles of a file share its pages, so one handle with
-    /// fenced pages is enough.
+    /// All handles of a file share its pages, so one handle with fenced pages is enough.
     pub(crate) fn has_fenced_pages(&self, ino: Ino) -> bool {
         self.0.lock().range(handles_of(ino)).any(|(_, file)| file.has_fenced_pages)
     }
 }
 
-/// The range of keys that has all handles of this inode.
 fn handles_of(ino: Ino) -> RangeInclusive<(Ino, u64)> {
     (ino, 0)..=(ino, u64::MAX)
 }

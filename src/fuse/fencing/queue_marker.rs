@@ -1,13 +1,10 @@
-//! The *queue marker*: a small file in which a mount tells the next mount at its path what a kill would lose.
-//!
-//! With write-behind, a mount queues changes in its memory. If it is killed, they are lost, and it cannot tell anybody.
-//! So the marker always names the programs with queued changes, and the next mount makes their calls fail.
+//! The *queue marker*: a small file in which a mount tells the next mount at its path what a kill would lose. It always
+//! names the programs with queued changes, so that the next mount can make their calls fail.
 //!
 //! A marker is `/run/keelfs-UID/HASH.CLUSTER.TIME@BOOT`. `HASH` is a hash of the mount point, `CLUSTER` is the id of
-//! the cluster, and `TIME` is the start of the mount. `/run` is usually in memory, so a write takes a microsecond.
-//!
-//! After a reboot, the programs that a marker names have all ended. But the marker survives if `/run` is on a disk. So
-//! its name ends with `BOOT`, the id of the boot, and a marker of another boot is removed.
+//! the cluster, `TIME` is the start of the mount, and `BOOT` is the id of the boot. `/run` is usually in memory, so a
+//! write takes a microsecond. If it is on a disk, a marker survives a reboot, although its programs have ended. So a
+//! marker of another boot is removed.
 //!
 //! After a lazy unmount, a mount may still run beside its successor. So each mount holds a lock on its marker, from
 //! which the successor can tell a running mount from a killed one.
@@ -22,12 +19,11 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Where markers are kept, in the order of preference. Users other than root can write only to the second directory.
+/// In the order of preference. Users other than root can write only to the second directory.
 const BASE_DIRECTORIES: [&str; 2] = ["/run", "/dev/shm"];
-/// Precedes the id of the boot in the name of a marker.
 const BOOT_MARK: char = '@';
 
-/// The marker of this mount: the locked file, and its path. `None`: it could not be created.
+/// `None`: the marker could not be created.
 pub struct QueueMarker(Option<(File, PathBuf)>);
 
 /// The queue marker of another process.
@@ -48,8 +44,7 @@ impl QueueMarker {
         QueueMarker(created)
     }
 
-    /// Replace the content with one line of JSON. The rest of a longer, older line may remain behind it. Readers take
-    /// only the first line, so one write is enough, without a truncation.
+    /// Readers take only the first line, so one write is enough, without a truncation.
     pub fn write(&self, content: &impl Serialize) {
         let Some((file, path)) = &self.0 else { return };
         let mut line = serde_json::to_vec(content).unwrap_or_default();
@@ -67,11 +62,10 @@ impl QueueMarker {
 }
 
 impl ForeignMarker {
-    /// The markers of all mounts at this path. Markers of earlier boots are removed, and not returned.
+    /// The markers of all mounts at this path. Markers of earlier boots are removed.
     pub fn all(mount_point: &Path) -> Vec<ForeignMarker> {
         let prefix = prefix(mount_point);
         let directories = BASE_DIRECTORIES.iter().map(|base| directory_in(Path::new(base))).filter(|path| is_own(path));
-        // Directories and entries that cannot be read are skipped.
         let listings = directories.filter_map(|directory| std::fs::read_dir(directory).ok());
         let entries = listings.flat_map(|listing| listing.filter_map(Result::ok));
         let markers = entries.filter(|entry| entry.file_name().as_bytes().starts_with(prefix.as_bytes()));
@@ -87,18 +81,16 @@ impl ForeignMarker {
         self.0.to_string_lossy().rsplit_once(BOOT_MARK).is_some_and(|(_, boot)| boot == boot_id())
     }
 
-    /// The id of the cluster that the marker's mount uses: the part `CLUSTER` of the name.
     pub fn cluster(&self) -> Option<u128> {
         let digits = self.0.file_name()?.to_str()?.split('.').nth(1)?;
         u128::from_str_radix(digits, 16).ok()
     }
 
-    /// Whether the marker's mount still runs, and so holds its lock.
     pub fn is_locked(&self) -> bool {
         File::open(&self.0).is_ok_and(|file| file.try_lock_shared().is_err())
     }
 
-    /// The content, which is the first line of the file. `None`: the marker is empty or removed.
+    /// `None`: the marker is empty or removed.
     pub fn read(&self) -> Option<String> {
         let text = std::fs::read_to_string(&self.0).ok()?;
         text.lines().next().filter(|line| !line.is_empty()).map(String::from)
@@ -109,7 +101,6 @@ impl ForeignMarker {
     }
 }
 
-/// How the names of all markers for this mount point begin.
 fn prefix(mount_point: &Path) -> String {
     format!("{:016x}.", xxh3_64(mount_point.as_os_str().as_bytes()))
 }
@@ -118,12 +109,11 @@ fn directory_in(base: &Path) -> PathBuf {
     base.join(format!("keelfs-{}", geteuid().as_raw()))
 }
 
-/// Whether this is a real directory of this user. In `/dev/shm`, anybody may have created that name.
+/// In `/dev/shm`, anybody may have created that name.
 fn is_own(directory: &Path) -> bool {
     directory.symlink_metadata().is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw())
 }
 
-/// Create and lock a marker in this user's directory below `base`.
 fn create_in(base: &Path, name: &str) -> io::Result<(File, PathBuf)> {
     let directory = directory_in(base);
     DirBuilder::new().mode(0o700).recursive(true).create(&directory)?;
@@ -133,8 +123,7 @@ fn create_in(base: &Path, name: &str) -> io::Result<(File, PathBuf)> {
     let path = directory.join(name);
     let file = File::create_new(&path)?;
     file.lock()?;
-    // An empty line means "no content". Writing it allocates the first page of the file now, so that the usual content
-    // still fits if the file system becomes full.
+    // Allocate the first page now, so that the usual content still fits if the file system becomes full.
     file.write_all_at(b"\n", 0)?;
     Ok((file, path))
 }

@@ -1,5 +1,5 @@
-//! The processes that have lately got an error because they have lost a lock or queued changes. The mount reports them,
-//! so that somebody can restart them.
+//! The processes that have lately got an error because of a lost lock or lost changes. The mount reports them, so that
+//! somebody can restart them.
 
 use crate::callers::process::{Process, Ticks};
 use keelfs_base::limits::REPORTED_PROGRAMS_MAX;
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// A process that gets no further error for this time counts as recovered, and is no longer reported.
+/// A process that gets no further error for this time is no longer reported.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
 
 /// The latest error of each process, by its id.
@@ -17,18 +17,14 @@ pub struct RefusedProcesses(Mutex<HashMap<u32, Refused>>);
 
 #[derive(Clone, Copy)]
 struct Refused {
-    /// What the process has lost.
     harm: Harm,
-    /// When the error happened, in the unit in which `/proc` shows the start of a process. Linux reuses process ids, so
-    /// a process with this id that has started after this time is another process.
+    /// When the error happened. A process that has started later has only reused the id.
     at: Ticks,
-    /// When the process counts as recovered.
     until: Instant,
 }
 
 impl RefusedProcesses {
-    /// Record an error. If there are too many records, the oldest is removed: a script may start thousands of commands
-    /// that fail.
+    /// The records are limited, because a script may start thousands of commands that fail.
     pub fn note(&self, pid: u32, harm: Harm) {
         let mut all = self.0.lock();
         all.insert(pid, Refused { harm, at: Ticks::now(), until: Instant::now() + RECOVERY_TIME });
@@ -39,8 +35,7 @@ impl RefusedProcesses {
         }
     }
 
-    /// The processes that still run, and have not recovered. This reads `/proc`, which blocks while one of the
-    /// processes is in `execve`.
+    /// Blocks while one of the processes is in `execve`.
     pub fn processes(&self) -> Vec<(Process, Harm)> {
         self.0.lock().retain(|_, refused| refused.until > Instant::now());
 

@@ -19,8 +19,8 @@ const FIRST: u64 = 1 << 61;
 pub struct Alias {
     /// The live directory through whose `.snapshots` it was reached.
     pub entered: Ino,
-    /// The inode in a snapshot. Its number includes that of the snapshot, and so differs from all live inodes. For
-    /// `.snapshots` itself, this equals `entered`.
+    /// The inode in a snapshot, whose number differs from all live inodes. For `.snapshots` itself, this equals
+    /// `entered`.
     pub ino: Ino,
 }
 
@@ -29,7 +29,6 @@ impl Alias {
         Alias { entered: directory, ino: directory }
     }
 
-    /// Whether this is `.snapshots` itself.
     pub fn is_snapshots_directory(self) -> bool {
         self.entered == self.ino
     }

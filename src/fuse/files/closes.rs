@@ -2,10 +2,7 @@
 //!
 //! Each report is an entry in the log, so their rate is limited. The first closes after a quiet time are reported at
 //! once, so that they keep their order among the other events. If there are many, as during `cp -r`, they are
-//! collected, and ten entries a second report all of them.
-//!
-//! A `close` does not wait for its report. But a later rename of the file does, so that watchers get the two events in
-//! the order in which they happened.
+//! collected. A `close` does not wait for its report.
 
 use bytes::Bytes;
 use keelfs_base::limits::CLOSED_FILES_MAX;
@@ -20,25 +17,20 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The average time between two reports.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// Reports are sent at once until they are this far ahead of one report per [`INTERVAL`]. This permits a burst of 30
-/// reports after a quiet time.
+/// This permits a burst of 30 reports after a quiet time.
 const AHEAD_MAX: Duration = Duration::from_secs(3);
 /// How long a rename waits for the report of its file.
 const RENAME_DELAY_MAX: Duration = Duration::from_millis(500);
-/// The time limit of one report.
 const REPORT_TIME: Duration = Duration::from_secs(30);
 
-/// The handle of the task that reports closes.
 pub struct Closes {
     closed: UnboundedSender<Ino>,
     shared: Arc<ReportState>,
 }
 
-/// What the reporting task shares with the mount's requests.
 #[derive(Default)]
 struct ReportState {
-    /// The closed files whose report has not ended. The list needs no limit: a file gets here only after a change, so
-    /// the list grows no faster than the cluster accepts changes.
+    /// The list needs no limit: it grows no faster than the cluster accepts changes.
     unreported: watch::Sender<Vec<Ino>>,
     /// Notified when a rename waits for a report.
     urgent: Notify,
@@ -52,15 +44,14 @@ impl Closes {
         Closes { closed, shared }
     }
 
-    /// Report in the background that this file was closed after a change.
     pub fn add(&self, ino: Ino) {
         self.shared.unreported.send_modify(|all| all.push(ino));
         // An error means that the process is ending.
         let _ = self.closed.send(ino);
     }
 
-    /// Before a rename of this file, wait a short time until its close is reported. If the report came after the
-    /// rename, watchers would get both the rename and the close under the new name, and might process the file twice.
+    /// Wait a short time until the file's close is reported. If the report came after the rename, watchers would get
+    /// both under the new name, and might process the file twice.
     pub async fn before_rename(&self, ino: Ino) {
         let mut unreported = self.shared.unreported.subscribe();
         if unreported.borrow().contains(&ino) {
@@ -70,14 +61,12 @@ impl Closes {
     }
 }
 
-/// Report the closed files in batches, at a limited rate.
 async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<ReportState>) {
     let mut limit = RateLimit { slot: Instant::now() };
     while let Some(first) = closed.recv().await {
         limit.advance_slot();
         limit.wait_for_slot(&shared.urgent).await;
 
-        // Report this close together with all that have arrived meanwhile.
         let more = std::iter::from_fn(|| closed.try_recv().ok());
         let distinct: BTreeSet<Ino> = more.chain([first]).collect();
         let sorted = Vec::from_iter(distinct);
@@ -88,10 +77,7 @@ async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<Re
     }
 }
 
-/// Limits the rate of reports. Each report gets a *slot*, and may be sent up to [`AHEAD_MAX`] before it.
-///
-/// So after a quiet time, the first 30 reports go at once, with slots from 0.1 s to 3 s in the future. The 31st has its
-/// slot at 3.1 s, and waits for 0.1 s.
+/// Each report gets a slot, and may be sent up to [`AHEAD_MAX`] before it.
 struct RateLimit {
     /// When the latest report would be sent if reports were [`INTERVAL`] apart.
     slot: Instant,
@@ -102,7 +88,6 @@ impl RateLimit {
         self.slot = self.slot.max(Instant::now()) + INTERVAL;
     }
 
-    /// Wait until the slot is near enough, or until a rename needs the report.
     async fn wait_for_slot(&mut self, urgent: &Notify) {
         let is_near = self.slot <= Instant::now() + AHEAD_MAX;
         if is_near {
@@ -110,13 +95,13 @@ impl RateLimit {
         }
         let is_urgent = timeout_at(self.slot - AHEAD_MAX, urgent.notified()).await.is_ok();
         if is_urgent {
-            // A program that renames its files probably does so again. Permit a new burst for its next closes.
+            // A program that renames its files probably does so again, so permit a new burst.
             self.slot = Instant::now();
         }
     }
 }
 
-/// Send one report, and then take its files off the list `unreported`, even after a failure. `inodes` must be sorted.
+/// `inodes` must be sorted.
 async fn report_batch(proxy: Proxy, inodes: Vec<Ino>, deadline: Instant, shared: Arc<ReportState>) {
     let command = Command::Closed { inodes: inodes.clone() };
     let _ = proxy.submit(Credentials::default(), command, Bytes::new(), deadline.into()).await;

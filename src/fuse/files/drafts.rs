@@ -1,9 +1,7 @@
-//! Removes the file that a killed `keelfs update --rename` leaves behind.
+//! Removes the draft that a killed `keelfs update --rename` leaves behind.
 //!
-//! That command writes the new content to a file without a name, links it under a special name as a *draft*, and
-//! renames the draft over the target. If the command is killed between the link and the rename, the cluster would
-//! remove the draft only at the end of this mount's session. But the kill closes the file. So the mount removes a draft
-//! that is closed before its rename.
+//! The cluster would remove the draft only at the end of this mount's session. But the kill closes the file, so the
+//! mount removes a draft that is closed before its rename.
 
 use bytes::Bytes;
 use keelfs_fs::{COURTESY_NS, Command, Credentials, Ino, Location};
@@ -13,31 +11,30 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
-/// The drafts that are open and not renamed yet, with their names.
+/// The drafts that are open and not renamed yet.
 #[derive(Default)]
 pub struct Drafts(Mutex<BTreeMap<Ino, Location>>);
 
 impl Drafts {
-    /// An open file without a name is about to be linked at `at`. Record it if that is the name of a draft.
+    /// An open file without a name is about to be linked at `at`.
     pub fn before_link(&self, ino: Ino, at: &Location) {
         if at.name.is_draft() {
             self.0.lock().insert(ino, at.clone());
         }
     }
 
-    /// This file was renamed. If it was a draft, it is none any more, and must survive its close.
     pub fn note_rename(&self, ino: Ino) {
         self.0.lock().remove(&ino);
     }
 
-    /// No program has this file open any more. If it is still a draft, remove it in the background.
+    /// No program has this file open any more.
     pub fn note_close(&self, ino: Ino, proxy: &Proxy, runtime: &Handle) {
         let Some(Location { parent, name }) = self.0.lock().remove(&ino) else { return };
         let unlink = Command::Unlink { parent, name, expected: Some(ino) };
         // Nobody waits for the removal, so it may be retried for as long as a silent mount can keep its session.
         let deadline = Instant::now() + Duration::from_nanos(COURTESY_NS);
         let proxy = proxy.clone();
-        // The mount itself removes the draft, so there are no credentials of a caller. `Unlink` does not use any.
+        // `Unlink` uses no credentials.
         runtime.spawn(async move { proxy.submit(Credentials::default(), unlink, Bytes::new(), deadline).await });
     }
 }

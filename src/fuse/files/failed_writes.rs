@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 /// The truncation follows as soon as the thread runs again.
 const REMEMBERED_TIME: Duration = Duration::from_secs(60);
 
-/// A thread, and the handle through which it writes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Writer {
     pub tid: u32,
@@ -22,7 +21,6 @@ impl FailedWrites {
         self.0.lock().insert(writer, (), Instant::now() + REMEMBERED_TIME);
     }
 
-    /// Whether a write has failed since the last call for this writer.
     pub fn take(&self, writer: Writer) -> bool {
         self.0.lock().remove(&writer).is_some()
     }

@@ -1,8 +1,5 @@
-//! What the mount records about the files and directories that programs use through it.
-//!
-//! `open` and `close` usually write no entry to the log, so only the mount knows which inodes are in use. For example,
-//! another mount removes a file that a program here has open. The cluster must keep the file until `handles` has
-//! counted its last close. None of these records outlives the mount's process.
+//! What the mount records about the files and directories that programs use through it. None of these records outlives
+//! the mount's process.
 //!
 //! | module | contents |
 //! |---|---|
@@ -41,15 +38,12 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 
-/// When programs have changed pages through a mapping, the kernel *writes back* these pages to the mount. This limits
-/// the bytes of such writes in flight. It is half of what a proxy may have in flight, so other requests can proceed.
+/// The limit on write-backs in flight. It is half of what a proxy may have in flight, so other requests can proceed.
 const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
 
-/// The records of one mount about the files that it uses. The table above says what each part contains.
 pub struct Files {
     handles: Arc<Handles>,
     overlay: Arc<Overlay>,
-    /// One permit for each byte of [`WRITE_BACK_BYTES_MAX`].
     write_back_bytes: Semaphore,
     closes: Closes,
     drafts: Drafts,
@@ -113,14 +107,12 @@ impl Files {
         &self.staged
     }
 
-    /// Wait until a write-back of this many bytes fits into [`WRITE_BACK_BYTES_MAX`]. Keep the permit until the
-    /// write-back has ended.
+    /// Keep the permit until the write-back has ended.
     pub(crate) async fn admit_write_back(&self, bytes: u32) -> Result<SemaphorePermit<'_>, AcquireError> {
         self.write_back_bytes.acquire_many(bytes).await
     }
 }
 
-/// The size of a memory page on this machine.
 pub fn page_bytes() -> usize {
     // SAFETY: the call takes only a number.
     unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }

@@ -1,55 +1,48 @@
 //! Decides when the mount reads the listing of a directory ahead.
 //!
-//! Programs such as `git status` and `make` look up many names of a directory without listing it. Each lookup that
-//! misses the cache is a round trip to a node. One *page* of the listing, which is one query, answers hundreds of these
-//! lookups. So after a few misses the mount reads a page, and after some more misses the next one.
+//! Programs such as `git status` and `make` look up many names of a directory without listing it. One *page* of the
+//! listing, which is one query, answers hundreds of these lookups. So after a few misses of the cache the mount reads a
+//! page, and after some more misses the next one.
 //!
 //! Reading a full page takes about as long as [`MISSES_PER_PAGE`] lookups. So even if no page is ever used, a long
-//! series of lookups takes at most twice as long as without reading ahead.
+//! series of lookups takes at most twice as long.
 //!
-//! The same lookup counts only once if it misses several times in a row. Such a file keeps changing, as a log does, and
-//! each change would outdate the page too.
+//! The same lookup counts only once if it misses several times in a row. Such a file keeps changing, and each change
+//! would outdate the page too.
 
 use crate::kernel_cache::expiring::Expiring;
 use keelfs_fs::{Ino, Query};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// How many lookups must miss the cache before the first page is read.
 const MISSES_FIRST: u32 = 2;
-/// How many further lookups must miss it before each later page.
 const MISSES_PER_PAGE: u32 = 8;
 /// A directory without a miss for this time is read ahead from its beginning again.
 const REMEMBERED_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub struct Prefetch {
-    /// An entry expires [`REMEMBERED_TIME`] after it was last inserted.
     directories: Mutex<Expiring<Ino, ReadAhead>>,
 }
 
-/// The progress of reading one directory ahead.
 struct ReadAhead {
-    /// After so many further misses, the next page is read.
     misses_left: u32,
     next: NextPage,
-    /// The lookup that has missed last.
     last_miss: Option<Query>,
 }
 
 enum NextPage {
-    /// It begins after this *cookie*, the number that marks an entry's position.
+    /// It begins after this cookie.
     After(u64),
-    /// [`Prefetch::missed`] has handed the cookie out, so that only one caller reads the page. The next cookie comes
-    /// from [`Prefetch::continues`], unless the listing has ended or the read has failed.
+    /// Only one task reads the page. The next cookie comes from [`Prefetch::continues`], unless the listing has ended
+    /// or the read has failed.
     HandedOut,
 }
 
 impl ReadAhead {
-    /// Nothing is read yet. The cookie 0 is before the first entry.
+    /// The cookie 0 is before the first entry.
     const START: ReadAhead = ReadAhead { misses_left: MISSES_FIRST, next: NextPage::After(0), last_miss: None };
 
-    /// Count a miss. If a page is due now, hand out its cookie.
     fn count_miss(&mut self, lookup: &Query) -> Option<u64> {
         if self.last_miss.as_ref() == Some(lookup) {
             return None;
@@ -67,19 +60,16 @@ impl ReadAhead {
 }
 
 impl Prefetch {
-    /// Count a lookup in this directory that has missed the cache. If the caller should read a page now, this returns
-    /// the cookie after which the page begins.
+    /// Count a miss. If a page is due, this returns the cookie after which the page begins.
     pub fn missed(&self, directory: Ino, lookup: &Query) -> Option<u64> {
         let mut directories = self.directories.lock();
-        // Take the entry out and insert it again, which renews its expiry.
         let mut ahead = directories.remove(&directory).unwrap_or(ReadAhead::START);
         let due = ahead.count_miss(lookup);
         directories.insert(directory, ahead, Instant::now() + REMEMBERED_TIME);
         due
     }
 
-    /// The caller has read a page that ends at the cookie `after`, and the directory may have more entries. Without
-    /// this call, no further page becomes due.
+    /// A page was read that ends at the cookie `after`, and the directory may have more entries.
     pub fn continues(&self, directory: Ino, after: u64) {
         let ahead = ReadAhead { misses_left: MISSES_PER_PAGE, next: NextPage::After(after), last_miss: None };
         self.directories.lock().insert(directory, ahead, Instant::now() + REMEMBERED_TIME);

@@ -1,13 +1,11 @@
-//! Contents that programs pass in parts, for a compare-and-swap that does not fit into one attribute.
-//!
-//! A program sets the attribute `user.keelfs.stage` once for each part, and then `user.keelfs.cas-staged` to swap the
-//! whole content in. The mount collects the parts here.
+//! Contents that programs pass in parts (`user.keelfs.stage`), for a compare-and-swap that does not fit into one
+//! attribute (`user.keelfs.cas-staged`).
 //!
 //! Decision: the parts stay in the memory of the mount. So a program needs no file beside the one that it changes, and
 //! leaves nothing behind if it is killed.
 //!
-//! The mount drops an unfinished content if its program has been silent for 30 s, or if the next part of that content
-//! does not fit into the memory. The program then gets `EBUSY`, and starts again as after a failed compare-and-swap.
+//! The mount drops an unfinished content if it is idle, or if its next part does not fit into the memory. The program
+//! then gets `EBUSY`, and starts again as after a failed compare-and-swap.
 
 use bytes::Bytes;
 use fuser::Errno;
@@ -20,11 +18,10 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How long a content is kept after its latest part.
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
-/// Identifies a content. Several programs of one user may stage contents for one file, and the kernel does not say
-/// through which descriptor an attribute is set. So each program chooses an id, and passes it with every part.
+/// Several programs of one user may stage contents for one file, and the kernel does not say through which descriptor
+/// an attribute is set. So each program chooses an id.
 #[derive(PartialEq, Eq, Hash)]
 pub struct ContentKey {
     pub ino: Ino,
@@ -32,12 +29,9 @@ pub struct ContentKey {
     pub id: Vec<u8>,
 }
 
-/// The parts that a program has passed so far.
 struct Content {
     bytes: Vec<u8>,
-    /// When the latest part arrived.
     last_part: Instant,
-    /// This content's share of [`Staged::memory`], which is returned when the content is dropped.
     memory: OwnedSemaphorePermit,
 }
 
@@ -54,7 +48,6 @@ impl Default for Staged {
 }
 
 impl Staged {
-    /// Create the store, with a task that drops idle contents for as long as the store exists.
     pub fn start(runtime: &Handle) -> Arc<Staged> {
         let staged = Arc::<Staged>::default();
         let weak = Arc::downgrade(&staged);
@@ -68,16 +61,15 @@ impl Staged {
         staged
     }
 
-    /// Add a part to a content. `offset` must be the length of the content so far, or 0 to begin a new content. An
-    /// error drops the content.
+    /// `offset` must be the length of the content so far, or 0 to begin a new content. An error drops the content.
     pub fn add(&self, key: ContentKey, offset: u64, part: &[u8]) -> Result<(), Errno> {
         let now = Instant::now();
         let earlier = self.contents.lock().remove(&key);
         let mut content = if offset == 0 {
-            // An earlier content with this key is abandoned. Drop it first, so that its memory is available below.
+            // Make the memory of an abandoned content available first.
             drop(earlier);
-            // The key's id takes memory too. It arrives in the value of an attribute, so reserve the largest size of
-            // such a value. Reserving this much for each content also limits the number of contents.
+            // The key's id takes memory too, up to the size of an attribute. Reserving this much also limits the number
+            // of contents.
             Content { bytes: Vec::new(), last_part: now, memory: self.reserve(XATTR_VALUE_BYTES_MAX)? }
         } else {
             expect_length(earlier, offset)?
@@ -92,8 +84,7 @@ impl Staged {
         Ok(())
     }
 
-    /// Remove a content for its swap. It must have this length. Its bytes count against the limit of memory until the
-    /// returned permit is dropped.
+    /// The bytes count against the limit of memory until the returned permit is dropped.
     pub fn take(&self, key: &ContentKey, length: u64) -> Result<(Bytes, OwnedSemaphorePermit), Errno> {
         let Content { bytes, memory, .. } = expect_length(self.contents.lock().remove(key), length)?;
         Ok((bytes.into(), memory))
@@ -111,7 +102,6 @@ impl Staged {
     }
 }
 
-/// Check that a content was not dropped, and has the length that its program expects.
 fn expect_length(content: Option<Content>, length: u64) -> Result<Content, Errno> {
     let content = content.ok_or(Errno::EBUSY)?;
     if content.bytes.len() as u64 == length { Ok(content) } else { Err(Errno::EINVAL) }

@@ -1,27 +1,18 @@
-//! Records which attributes the kernel may cache, and makes the kernel drop them before a change completes.
+//! Records which attributes the kernel may cache, and makes the kernel drop them before a change completes. No grant
+//! outlasts the mount's lease.
 //!
-//! The kernel may cache attributes only while the mount has a *lease*: a node's promise that no change completes before
-//! the mount has heard of it. For example:
-//!
-//! 1. The reply to a `stat` lets the kernel cache a file's attributes for 0.1 s. That permission is a *grant*. No grant
-//!    outlasts the lease.
-//! 2. Another mount sends a `chmod`, and this mount hears of it.
-//! 3. The mount finds the grant, and *notifies* the kernel. The kernel drops the attributes, and asks for them at their
-//!    next use.
-//!
-//! A notification also makes the kernel discard each reply about the inode that it has not processed yet. The thread
-//! that waits for such a reply then uses the kernel's previous attributes ([`inode`](super::inode)). If those were
-//! outdated, the thread would miss a completed change. So the kernel must have the current attributes whenever it is
-//! notified. Two rules ensure this:
+//! The notification that drops the attributes also makes the kernel [discard](super::inode) the replies in flight. The
+//! thread that waits for such a reply then uses the kernel's previous attributes. If those were outdated, the thread
+//! would miss a completed change. So the kernel must have the current attributes whenever it is notified. Two rules
+//! ensure this:
 //!
 //! * The mount grants only attributes that the kernel certainly has already, from an earlier reply
 //!   ([`settle`](super::inode::KernelInode::settle), [`is_steady`](super::inode::KernelInode::is_steady)).
 //! * The mount notifies only to end a grant, only once, and only while the lease of that grant lasts. Until then no
 //!   change of the inode can have completed, so the granted attributes are still current.
 //!
-//! An entry of the log may touch only a name, and still change the inode with that name: an unlink changes the number
-//! of links, and the command `Put` changes the size. So a grant records all *objects*, inodes and names, on which the
-//! attributes depend.
+//! An entry of the log may touch only a name, and still change the inode with that name, as an unlink changes the
+//! number of links. So a grant records all objects on which the attributes depend.
 
 use super::expiring::Expiring;
 use super::inodes::KernelInodes;
@@ -35,10 +26,8 @@ use std::time::{Duration, Instant};
 
 /// The kernel may not cache attributes that depend on more objects than this, as with many hard links.
 const DEPENDENCIES_MAX: usize = 16;
-/// The pause before a notification is sent again, if the kernel did not have the inode yet.
 const RETRY_PAUSE: Duration = Duration::from_micros(50);
 
-/// The grants for attributes.
 pub struct CachedAttributes {
     inodes: Arc<KernelInodes>,
     notifier: Arc<Notifier>,
@@ -51,14 +40,13 @@ impl CachedAttributes {
         CachedAttributes { inodes, notifier, dependents: Mutex::default() }
     }
 
-    /// Record a grant for the attributes of this inode, which the kernel must have already. Returns how long the kernel
-    /// may cache them. `validity`: how long the lease lasts, and on which objects the attributes depend.
+    /// Record a grant for attributes that the kernel must have already. Returns how long the kernel may cache them.
     pub fn grant(&self, ino: Ino, validity: &Validity) -> Duration {
         let Validity { time, dependencies } = validity;
         let mut dependents = self.dependents.lock();
         let now = Instant::now();
 
-        // If a dependency is not recorded, its change would not revoke the grant. The kernel may then cache nothing.
+        // The change of a dependency that is not recorded would not revoke the grant.
         if dependencies.len() > DEPENDENCIES_MAX {
             return Duration::ZERO;
         }
@@ -83,8 +71,8 @@ impl CachedAttributes {
         let deadline = Instant::now() + ATTRIBUTE_SCHEDULING_TIME;
         for ino in dependents {
             let Some(lease_end) = self.inodes.and_then(ino, |inode| inode.revoke_grant()) else { continue };
-            // Notify only while the lease of the grant lasts. With a list of objects, the mount is hearing of a change
-            // under that lease. A call to drop everything may come after the lease has ended, and the grant with it.
+            // With a list of objects, the mount is hearing of a change under the lease. A call to drop everything may
+            // come after the lease has ended.
             let is_within_lease = objects.is_some() || lease_end > Instant::now();
             if is_within_lease {
                 self.notify(ino, deadline);
@@ -92,11 +80,8 @@ impl CachedAttributes {
         }
     }
 
-    /// Send the notification that drops the attributes.
-    ///
     /// The kernel may have evicted the inode just before the reply with the grant. It creates the inode again only when
-    /// it processes that reply, and until then the notification has no effect. So retry until the notification finds
-    /// the inode, the kernel sends `forget` for it, or the deadline passes.
+    /// it processes that reply, and until then the notification has no effect. So this retries.
     fn notify(&self, ino: Ino, deadline: Instant) {
         let is_forgotten = || self.inodes.with(ino, |_| ()).is_none();
         loop {

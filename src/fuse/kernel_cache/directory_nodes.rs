@@ -4,20 +4,19 @@
 //! usually the inode number. The kernel allows the node of a directory only one name.
 //!
 //! Suppose that another mount renames `a/d` to `b/d`. When a lookup then finds `d` in `b`, the kernel must *move* the
-//! node from `a` to `b` in its cache. The move needs two locks, for which the kernel does not wait (`__d_unalias`). If
-//! either lock is held, as it always is during a `rename` between directories, the lookup fails with `ESTALE`, and the
-//! kernel repeats the system call once. The mount makes sure that this second try succeeds:
+//! node in its cache. The move needs two locks, for which the kernel does not wait (`__d_unalias`). If either lock is
+//! held, as it always is during a `rename` between directories, the lookup fails with `ESTALE`, and the kernel repeats
+//! the system call once. The mount makes sure that this second try succeeds:
 //!
-//! 1. The first lookup gets the existing node, so that the kernel tries the move. A move is best, because working
-//!    directories and inotify watches follow the node.
-//! 2. The kernel does not report whether the move has worked, so the mount infers that. It does not let the kernel
-//!    cache the attributes of `d`. After a successful move, the thread goes on to use `d`, and must ask for them. So a
-//!    next request about `d` shows a success.
+//! 1. The first lookup gets the existing node. A move is best, because working directories and inotify watches follow
+//!    the node.
+//! 2. The kernel does not report whether the move has worked. So the mount does not let it cache the attributes of `d`.
+//!    After a successful move, the thread must ask for them, so a next request about `d` shows a success.
 //! 3. Any other next request means that the move may have failed. The thread's lookups then get a *duplicate* of each
 //!    moved directory: the same inode with a new node id, which the kernel need not move.
 //!
-//! The kernel keeps separate attributes for each duplicate. So that none of them is stale, the mount lets it cache no
-//! attributes of a directory with duplicates. `stat` shows the same inode number for all duplicates.
+//! The kernel keeps separate attributes for each duplicate, so the mount lets it cache no attributes of a directory
+//! with duplicates. `stat` shows the same inode number for all duplicates.
 
 use super::expiring::Expiring;
 use super::inode::Caller;
@@ -35,13 +34,12 @@ const DUPLICATES_MAX: u64 = DUPLICATE >> INODE_BITS;
 /// How long the kernel may take to repeat a call.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 
-/// The nodes of all directories that the kernel knows.
 #[derive(Default)]
 pub struct DirectoryNodes(Mutex<NodeTable>);
 
 #[derive(Default)]
 struct NodeTable {
-    /// The nodes of each directory, in the order in which they were placed in a parent.
+    /// In the order in which the nodes were placed in a parent.
     directories: HashMap<Ino, Vec<Node>>,
     /// By thread id: the move that the kernel is trying for that thread.
     moves: Expiring<u32, Move>,
@@ -54,12 +52,10 @@ struct Move {
     new_parent: INodeNo,
 }
 
-/// One id by which the kernel knows a directory.
 #[derive(Clone, Copy)]
 struct Node {
     id: INodeNo,
     place: Place,
-    /// When the node was added, or last placed in a parent.
     placed: Instant,
     /// The number of replies with this node that the kernel has not forgotten.
     lookups: u64,
@@ -71,7 +67,6 @@ enum Place {
     /// No lookup by name has found the node yet, as with an NFS file handle. The kernel can attach it anywhere without
     /// a move.
     Detached,
-    /// In this parent.
     In(INodeNo),
     /// The kernel has tried to move the node out of this parent, and the outcome is unknown.
     MayHaveLeft(INodeNo),
@@ -87,21 +82,16 @@ impl Node {
     }
 }
 
-/// How a request has found a directory.
+/// How a request has found a directory. `Itself` is `.`, and `Upwards` is `..`. The replay process gets no new
+/// duplicate, because programs watch the existing node.
 #[derive(Clone, Copy)]
 pub enum Route {
-    /// By its name in this parent.
     Name { parent: INodeNo },
-    /// By name, for the [replay process](crate::replay), which raises the inotify events for changes of other mounts.
-    /// That process gets no new duplicate, because programs watch the existing node.
     Replay { parent: INodeNo },
-    /// As `.` of this node.
     Itself(INodeNo),
-    /// As `..` of a node.
     Upwards,
 }
 
-/// Whether a lookup may get a new duplicate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Duplicates {
     Allowed,
@@ -116,8 +106,7 @@ pub fn inode_of(INodeNo(id): INodeNo) -> Ino {
 impl DirectoryNodes {
     /// Choose the node for a reply with this directory, and count that reply.
     pub fn node_for_reply(&self, ino: Ino, route: Route, caller: Caller) -> INodeNo {
-        // The root never moves. Neither do the directories whose numbers need more than `INODE_BITS`: those in
-        // `.snapshots`, and those that the mount makes up for the replay process. So none of them needs a record.
+        // The root never moves. Neither do aliases and placeholders, whose numbers need more than `INODE_BITS`.
         if ino == Ino::ROOT || ino.0 >> INODE_BITS != 0 {
             return INodeNo(ino.0);
         }
@@ -126,15 +115,13 @@ impl DirectoryNodes {
             Route::Name { parent } => table.choose(ino, parent, caller, Duplicates::Allowed),
             Route::Replay { parent } => table.choose(ino, parent, caller, Duplicates::Forbidden),
             Route::Itself(id) => id,
-            // If the directory has several nodes, `..` gets the one that was placed last.
             Route::Upwards => table.nodes(ino).last().map_or(INodeNo(ino.0), |node| node.id),
         };
         table.get_or_add(id).lookups += 1;
         id
     }
 
-    /// Record a request of this thread. If the kernel was moving a node for the thread, a request `about` that node
-    /// shows that the move has succeeded.
+    /// If the kernel was moving a node for the thread, a request `about` that node shows that the move has succeeded.
     pub fn note_request(&self, tid: u32, about: INodeNo) {
         let mut table = self.0.lock();
         let Some(Move { node, new_parent }) = table.moves.remove(&tid) else { return };
@@ -145,7 +132,7 @@ impl DirectoryNodes {
         }
     }
 
-    /// This mount has renamed an inode from one parent to another.
+    /// This mount has renamed the inode.
     pub fn note_rename(&self, ino: Ino, from: INodeNo, to: INodeNo) {
         let mut table = self.0.lock();
         if let Some(node) = table.in_parent_or_newest(ino, from) {
@@ -153,7 +140,6 @@ impl DirectoryNodes {
         }
     }
 
-    /// The kernel has sent `forget` for this number of replies with the node. The node is removed when none is left.
     pub fn forget(&self, id: INodeNo, lookups: u64) {
         let directories = &mut self.0.lock().directories;
         let Some(nodes) = directories.get_mut(&inode_of(id)) else { return };
@@ -166,7 +152,7 @@ impl DirectoryNodes {
         }
     }
 
-    /// Whether the inode has no duplicates, and is not being moved. Only then may the kernel cache its attributes.
+    /// Only then may the kernel cache the inode's attributes.
     pub fn has_one_stable_node(&self, ino: Ino) -> bool {
         let is_stable_original = |node: &Node| node.id.0 == ino.0 && !matches!(node.place, Place::MayHaveLeft(_));
         self.0.lock().nodes(ino).iter().all(is_stable_original)
@@ -182,10 +168,8 @@ impl DirectoryNodes {
 }
 
 impl NodeTable {
-    /// The node with which to answer a lookup that has found this directory in `parent`.
     fn choose(&mut self, ino: Ino, parent: INodeNo, caller: Caller, duplicates: Duplicates) -> INodeNo {
         let Some(node) = self.in_parent_or_newest(ino, parent) else {
-            // The directory is new to the kernel.
             self.place(INodeNo(ino.0), parent);
             return INodeNo(ino.0);
         };
@@ -209,13 +193,12 @@ impl NodeTable {
         }
 
         if caller.arrived > node.placed {
-            // The thread's next request will show the outcome to `note_request`.
             self.get_or_add(node.id).place = Place::MayHaveLeft(former_parent);
             self.moves.insert(caller.tid, Move { node: node.id, new_parent: parent }, Instant::now() + RETRY_TIME);
         } else {
-            // The node was placed while this lookup was running. For example, this mount has just renamed `a/d` to
-            // `b/d`, but the lookup has still found `d` in `a`. So `parent` may be outdated, and no move is recorded.
-            // The mount then cannot learn the outcome, and assumes that the kernel repeats the call.
+            // The node was placed while this lookup was running, as by a rename of this mount. So `parent` may be
+            // outdated, and no move is recorded. The mount then cannot learn the outcome, and assumes that the kernel
+            // repeats the call.
             self.expect_retry(caller.tid);
         }
         node.id
@@ -233,9 +216,7 @@ impl NodeTable {
         self.is_above(node, parent)
     }
 
-    /// Whether the kernel has the directory in another node of the same parent directory.
-    ///
-    /// For example, the directory `p` has the nodes P1 and P2. The kernel has `d` in P1, and a lookup finds `d` in P2.
+    /// Suppose that the directory `p` has the nodes P1 and P2. The kernel has `d` in P1, and a lookup finds `d` in P2.
     /// A move to P2 would change the `..` of all processes that work in `d`. So P2 needs its own duplicate of `d`.
     fn is_in_duplicate_of(&self, ino: Ino, parent: INodeNo) -> bool {
         let is_duplicate = |other: INodeNo| other != parent && inode_of(other) == inode_of(parent);
@@ -250,7 +231,6 @@ impl NodeTable {
         self.directories.get(&ino).map_or(&[], Vec::as_slice)
     }
 
-    /// The node of a directory in this parent, or else the node that was placed last.
     fn in_parent_or_newest(&self, ino: Ino, parent: INodeNo) -> Option<Node> {
         let nodes = self.nodes(ino);
         nodes.iter().rfind(|node| node.parent() == Some(parent)).or(nodes.last()).copied()
@@ -265,7 +245,6 @@ impl NodeTable {
         &mut nodes[position]
     }
 
-    /// Record that the kernel has this node in this parent.
     fn place(&mut self, id: INodeNo, parent: INodeNo) {
         let node = self.get_or_add(id);
         node.place = Place::In(parent);
@@ -278,13 +257,12 @@ impl NodeTable {
     /// Whether `upper` is `lower` or one of its ancestors in the kernel.
     fn is_above(&self, upper: INodeNo, lower: INodeNo) -> bool {
         let parent_of = |id: &INodeNo| self.nodes(inode_of(*id)).iter().find(|node| node.id == *id)?.parent();
-        // The walk needs a limit: after moves with an unknown outcome, the recorded parents may form a cycle.
+        // After moves with an unknown outcome, the recorded parents may form a cycle.
         let mut ancestors = std::iter::successors(Some(lower), parent_of).take(self.directories.len());
         ancestors.any(|id| id == upper)
     }
 
-    /// An id for a further node of this directory. That is the plain inode number if the kernel has forgotten the node
-    /// with that id. `None`: the directory has too many duplicates.
+    /// `None`: the directory has too many duplicates.
     fn unused_id(&self, ino: Ino) -> Option<INodeNo> {
         let duplicates = (0..DUPLICATES_MAX).map(|number| DUPLICATE | number << INODE_BITS | ino.0);
         let mut ids = [ino.0].into_iter().chain(duplicates).map(INodeNo);

@@ -4,17 +4,13 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::{Duration, Instant};
 
-/// Bounds the memory of one map. The limit is not meant to be reached: a typical map gets one short-lived entry for a
-/// reply to the kernel, and a mount cannot send so many replies before the first entries expire.
+/// The limit is not meant to be reached: a typical map gets one short-lived entry for each reply, and a mount cannot
+/// send so many replies before the first entries expire.
 const ENTRIES_MAX: usize = 100_000;
-/// How often expired entries are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A map that returns a value only until its expiry. Insertions remove the expired entries from time to time.
 pub struct Expiring<K, V> {
-    /// Each value with its expiry.
     entries: HashMap<K, (V, Instant)>,
-    /// When expired entries were last removed.
     swept: Instant,
 }
 
@@ -25,7 +21,7 @@ impl<K, V> Default for Expiring<K, V> {
 }
 
 impl<K: Hash + Eq, V> Expiring<K, V> {
-    /// Insert a value that expires at `until`. `false`: the map is full, and the value was not inserted.
+    /// `false`: the map is full, and the value was not inserted.
     pub fn insert(&mut self, key: K, value: V, until: Instant) -> bool {
         let now = Instant::now();
         if now >= self.swept + SWEEP_INTERVAL {

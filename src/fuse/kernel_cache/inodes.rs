@@ -1,6 +1,5 @@
-//! The table of the inodes that the kernel knows. Each has a *record*, a [`KernelInode`], of the attributes and pages
-//! that the kernel may have cached. A record is created for the first reply with the inode, and is removed when the
-//! kernel sends `forget`.
+//! The table of the inodes that the kernel knows. The *record* of each, a [`KernelInode`], lasts from the first reply
+//! with the inode until the kernel sends `forget`.
 
 use super::inode::KernelInode;
 use crate::mount::root::Root;
@@ -11,18 +10,16 @@ use std::sync::Arc;
 use std::time::Instant;
 
 pub struct KernelInodes {
-    /// The root of the mount, which the kernel never forgets.
+    /// The kernel never forgets the root.
     root: Arc<Root>,
     inodes: Mutex<HashMap<Ino, Box<KernelInode>>>,
 }
 
-/// Marks a *resize* as running: a truncation or an allocation that may extend a file. During a resize, the kernel
-/// discards the other replies with the file's attributes, and the record must [know that](KernelInode::begin_resize).
-/// Dropping the guard ends the resize, even if the request fails or is cancelled.
+/// Marks a [resize](KernelInode::begin_resize) as running. Dropping the guard ends the resize, even if the request
+/// fails or is cancelled.
 pub struct ResizeGuard {
     inodes: Arc<KernelInodes>,
     ino: Ino,
-    /// The thread that has asked for the resize, and gets the reply.
     tid: u32,
 }
 
@@ -39,25 +36,22 @@ impl KernelInodes {
 
     /// Store attributes that the cluster has returned in the inode's record, and `then` use the record.
     ///
-    /// A missing record is created, and would leak unless the kernel later sends `forget` for the inode. So call this
-    /// only for an inode that the kernel knows, or is about to learn from a reply. In the second case, the mount must
-    /// already have added that reply to the inode's lookup count, which `forget` counts down.
+    /// A missing record is created, and would leak unless the kernel later sends `forget`. So call this only for an
+    /// inode that the kernel knows, or whose lookup is already counted.
     pub fn note_attributes_then<T>(&self, found: &Attributes, then: impl FnOnce(&mut KernelInode) -> T) -> T {
         let mut inodes = self.inodes.lock();
         let now = Instant::now();
         let inode = inodes.entry(found.ino).or_insert_with(|| Box::new(KernelInode::new(found, now)));
-        // A record never reads the clock itself, so `at` must give it the current time before each use.
         inode.at(now);
         inode.note_attributes(found);
         then(inode)
     }
 
-    /// Use the record of an inode. `None`: the kernel does not know the inode.
+    /// `None`: the kernel does not know the inode.
     pub fn with<T>(&self, ino: Ino, then: impl FnOnce(&mut KernelInode) -> T) -> Option<T> {
         self.inodes.lock().get_mut(&ino).map(|inode| then(inode.at(Instant::now())))
     }
 
-    /// As [`KernelInodes::with`], for a closure that may return `None` itself.
     pub fn and_then<T>(&self, ino: Ino, then: impl FnOnce(&mut KernelInode) -> Option<T>) -> Option<T> {
         self.with(ino, then)?
     }

@@ -1,19 +1,18 @@
 //! What the kernel has cached of this mount, and how the mount keeps those caches current.
 //!
 //! The kernel keeps its own *copy* of each inode's attributes. It also caches the pages of files, and names. Other
-//! mounts change the tree without this kernel's knowledge. For example, another machine extends a file from 100 to 200
-//! bytes. Unless this mount corrects the copy, `lseek(SEEK_END)` here can still return 100.
+//! mounts change the tree without this kernel's knowledge.
 //!
-//! The mount has two means: its *replies* to the kernel's requests, and *notifications*, which it sends without a
-//! request. It cannot see their effect, so it records what it has sent, and infers what the kernel may have.
-//! [`inode`] explains that for attributes and pages, and [`names`] for names. docs/kernel.md lists all rules.
+//! The mount has two means: its replies to the kernel's requests, and *notifications*, which it sends without a
+//! request. It cannot see their effect, so it records what it has sent, and infers what the kernel may have. [`inode`]
+//! explains that for attributes and pages, and [`names`] for names. docs/kernel.md lists all rules.
 //!
 //! Invariant: the kernel may cache attributes or a name only while the mount has a record of that permission, a
 //! *grant*. Before a change completes, the mount looks for the grants that the change affects:
 //!
 //! * It revokes a grant for attributes with a notification.
-//! * It marks a name as *in doubt*, because no notification drops a name safely. The kernel cannot use such a name
-//!   until the cluster has confirmed it (see `grant_attributes`).
+//! * It puts a name in doubt, because no notification drops a name safely. The kernel cannot use such a name until the
+//!   cluster has confirmed it.
 
 mod attributes;
 pub mod directory_nodes;
@@ -44,21 +43,19 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// What the kernel has cached of one mount, and the means to correct it.
 pub struct KernelCache {
     inodes: Arc<KernelInodes>,
     directory_nodes: Arc<DirectoryNodes>,
     attributes: CachedAttributes,
     names: Option<Arc<CachedNames>>,
-    /// The lookups whose permission the mount must check again. The kernel may discard the reply that brings a
-    /// directory's new mode or owner, and then permits the lookup by the outdated values in its copy.
+    /// The lookups whose permission the mount must check again, because the kernel may have discarded the reply with a
+    /// directory's new mode or owner.
     rechecks: Mutex<Expiring<Search, ()>>,
     rename_sources: RenameSources,
     notifier: Arc<Notifier>,
     refresher: Option<Refresher>,
 }
 
-/// Identifies the lookups that one thread makes in one directory, with one user id.
 #[derive(PartialEq, Eq, Hash)]
 struct Search {
     directory: Ino,
@@ -78,11 +75,8 @@ impl KernelCache {
         let directory_nodes = Arc::new(DirectoryNodes::default());
         let notifier =
             Arc::new(Notifier { device: connection, root: root.clone(), directory_nodes: directory_nodes.clone() });
-        // Names are cached only under a lease, which needs `Linearizable`.
-        //
-        // The option `notify` rules them out too. Its helper process repeats the changes of other mounts, to raise
-        // inotify events, and so looks up names as they were before each change. If the kernel cached those outdated
-        // names, other programs would see them.
+        // Names are cached only under a lease, which needs `Linearizable`. With `notify`, the replay process looks up
+        // names as they were before each change, and other programs must not see those.
         let caches_names = options.freshness == Freshness::Linearizable && !options.notify;
         KernelCache {
             attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
@@ -122,17 +116,13 @@ impl KernelCache {
         self.names.as_ref().map_or(Duration::ZERO, |names| names.time)
     }
 
-    /// The thread that lowers the kernel's size of a file that has shrunk. `None`: before Linux 5.9, or without
-    /// `/proc`.
+    /// `None`: before Linux 5.9, or without `/proc`.
     pub fn refresher(&self) -> Option<&Refresher> {
         self.refresher.as_ref()
     }
 
-    /// Record that the kernel may cache the attributes of this inode, and return for how long.
-    ///
-    /// The time is zero for a directory that has a name in doubt, which keeps the kernel from using that name. Before
-    /// each use of a name, the kernel checks the permission to search the directory, and so must ask for the
-    /// directory's attributes. The mount replies only when the cluster has confirmed the name, or the name has expired.
+    /// Record that the kernel may cache the attributes of this inode, and return for how long. The time is zero for a
+    /// directory that has a name in doubt, which keeps the kernel from using that name.
     pub fn grant_attributes(&self, ino: Ino, validity: &Validity) -> Duration {
         let has_doubted_names = self.names.as_ref().is_some_and(|names| !names.grants().doubted_in(ino).is_empty());
         let must_ask = has_doubted_names || self.rename_sources.expects_restart(ino);
@@ -149,8 +139,7 @@ impl KernelCache {
         }
     }
 
-    /// The `objects`, which are inodes and names, are about to change. Put the cached names among them in doubt, and
-    /// revoke the grants for all attributes that depend on one of the objects. `None`: anything may change.
+    /// The `objects` are about to change. `None`: anything may change.
     pub fn invalidate(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
             names.put_in_doubt(objects);
@@ -159,10 +148,6 @@ impl KernelCache {
     }
 
     /// Called after [`KernelCache::invalidate`] if the change may be another client's.
-    ///
-    /// If another client changes the owner or the ACL of an inode, the kernel may learn of it only from a new lookup,
-    /// which a cached name would prevent. So this also puts the names that lead to the changing inodes in doubt, and
-    /// revokes the grants for the attributes of the directories that contain those names.
     pub fn note_change_by_other(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
             let parents = names.prepare_change_by_other(objects);
@@ -175,8 +160,6 @@ impl KernelCache {
         }
     }
 
-    /// Record that the mount must check the permission for this thread's next lookup in the directory. The record
-    /// expires at `until`.
     pub fn note_recheck(&self, directory: Ino, tid: u32, uid: u32, until: Instant) {
         self.rechecks.lock().insert(Search { directory, tid, uid }, (), until);
     }

@@ -1,8 +1,7 @@
-//! Sends *notifications*: the FUSE messages with which the mount corrects the kernel's caches without a request.
+//! Encodes notifications, and writes them to the FUSE device.
 //!
-//! The messages are encoded here, and written to the FUSE device. fuser 0.21 does not fit: it lacks
-//! `FUSE_NOTIFY_PRUNE`, hides the result of `FUSE_NOTIFY_INVAL_INODE`, and cannot send `FUSE_NOTIFY_STORE` without
-//! data.
+//! fuser 0.21 does not fit: it lacks `FUSE_NOTIFY_PRUNE`, hides the result of `FUSE_NOTIFY_INVAL_INODE`, and cannot
+//! send `FUSE_NOTIFY_STORE` without data.
 
 use super::directory_nodes::DirectoryNodes;
 use crate::mount::root::Root;
@@ -18,20 +17,16 @@ pub const PRUNES_SINCE: Version = Version(7, 45);
 const NOTIFY_INVAL_INODE: u32 = 2;
 const NOTIFY_STORE: u32 = 4;
 const NOTIFY_PRUNE: u32 = 9;
-/// `struct fuse_out_header`, in bytes.
+/// `struct fuse_out_header`.
 const HEADER_BYTES: usize = 16;
 /// Limit of the node ids in one `FUSE_NOTIFY_PRUNE`.
 const PRUNED_IDS_MAX: usize = 4096;
-/// Limit of the length that [`Notifier::extend`] gives in its `FUSE_NOTIFY_STORE`. The length counts as part of the
-/// message, and one system call writes less than 2 GiB.
+/// The length in a `FUSE_NOTIFY_STORE` counts as part of the message, and one system call writes less than 2 GiB.
 const STORE_BYTES_MAX: u64 = 1 << 30;
 /// The offset -1 in `FUSE_NOTIFY_INVAL_INODE`, with which the kernel drops no pages.
 const KEEP_PAGES: u64 = u64::MAX;
 
-/// Sends the notifications of one mount. They name an inode by its FUSE *node id*. That is the inode number, except for
-/// the root of the mount, and for directories that the kernel knows under [several ids](super::directory_nodes).
 pub struct Notifier {
-    /// The open FUSE device.
     pub(super) device: OwnedFd,
     pub(super) root: Arc<Root>,
     pub(super) directory_nodes: Arc<DirectoryNodes>,
@@ -51,8 +46,7 @@ impl Notifier {
     }
 
     fn invalidate(&self, ino: Ino, offset: u64) -> Result<usize, Errno> {
-        // One id is enough even for a directory with several ids: the mount never lets the kernel cache the attributes
-        // of such a directory, so there is nothing to drop under its other ids.
+        // One id is enough: the kernel never caches the attributes of a directory with several ids.
         let node = if ino == self.root.ino() { INodeNo::ROOT.0 } else { ino.0 };
         // `struct fuse_notify_inval_inode_out`: the node, the offset, and the length. The length 0 means up to the end.
         self.send(NOTIFY_INVAL_INODE, &[node, offset, 0].map(u64::to_ne_bytes).concat())
@@ -64,7 +58,6 @@ impl Notifier {
     /// with a null pointer as the data. The kernel raises the size first. It then locks the first page of the range,
     /// fails to read the data, and leaves the page unchanged.
     pub fn extend(&self, ino: Ino, size: u64) {
-        // The range is the whole file, or the last `STORE_BYTES_MAX` of a larger file.
         let length = size.min(STORE_BYTES_MAX) as usize;
         // `struct fuse_notify_store_out`: the node, the offset, the length, and padding. The node id of a file is
         // always its inode number.

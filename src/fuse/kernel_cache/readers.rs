@@ -3,20 +3,18 @@
 //! Suppose that a file has 100 bytes, so that its cached page has zeros after byte 100. Another mount extends the file
 //! to 200 bytes. This mount then has the kernel drop the page, and raise the size. But a reading thread takes two steps
 //! in the kernel: it finds the page, and then checks the size. If the page is dropped and the size rises between these
-//! steps, the thread still uses the old page, and returns 100 zeros that the file never had.
+//! steps, the thread returns 100 zeros that the file never had.
 //!
-//! The mount has no lock that keeps such a thread out, and gets no request from it between the two steps. But a thread
-//! that has slept or has returned to user mode is certainly past both steps. So after dropping the pages, the mount
-//! waits until each possible reader has done one of these two things. Only then does the mount raise the size, and
-//! reply with the new attributes.
+//! The mount has no lock that keeps such a thread out. But a thread that has slept or has returned to user mode is
+//! certainly past both steps. So after dropping the pages, the mount waits for that of each possible reader, and only
+//! then raises the size.
 //!
-//! The mount learns of the possible readers from their earlier requests: a thread usually asks for the file's
-//! attributes before it reads. But while the kernel may cache the attributes, any thread can read without a request.
-//! Such readers are *unknown*, as are the threads that the mount cannot identify.
+//! A thread usually asks for the file's attributes before it reads, which identifies it. But while the kernel may cache
+//! the attributes, any thread can read without a request. Such readers are *unknown*, as are the threads that the mount
+//! cannot identify.
 //!
-//! Cost: the kernel shows the time in user mode only for a whole process. In a process with several threads, the mount
-//! must therefore wait until the reader sleeps. If that reader computes without sleeping, the reply with the new size
-//! is delayed, by [`LATE_TIME`] at most.
+//! Cost: in a process with several threads, the mount must wait until the reader sleeps. If that reader only computes,
+//! the reply with the new size is delayed, by [`LATE_TIME`] at most.
 
 use super::times::{LATE_TIME, PROCESS_TIME};
 use crate::callers::UNKNOWN_THREAD;
@@ -25,18 +23,15 @@ use std::time::{Duration, Instant};
 
 const POLL_PAUSE: Duration = Duration::from_micros(100);
 
-/// The threads that have used a file. The kernel does not say when a read of cached pages has ended, so each thread
-/// counts as a reader for [`LATE_TIME`] after its use.
+/// The kernel does not say when a read of cached pages has ended, so each thread counts as a reader for [`LATE_TIME`]
+/// after its use of the file.
 #[derive(Clone, Default)]
 pub struct Readers {
-    /// The id of each thread, and when it has last used the file.
     threads: Vec<(u32, Instant)>,
-    /// When an unknown reader was last recorded.
     unknown: Option<Instant>,
 }
 
 impl Readers {
-    /// Record that this thread uses the file now.
     pub fn note(&mut self, tid: u32, now: Instant) {
         if tid == UNKNOWN_THREAD {
             self.unknown = Some(now);
@@ -46,12 +41,11 @@ impl Readers {
         }
     }
 
-    /// The readers to [wait](Readers::wait) for, now that the pages are dropped. The thread `tid` is left out, because
-    /// it waits for the mount's reply, and so is not reading.
+    /// The readers to wait for, now that the pages are dropped. The thread `tid` waits for the mount's reply, and so is
+    /// not reading.
     ///
-    /// This removes the record of unknown readers, because each wait for them costs a fixed time. With the pages
-    /// dropped, they must send a request before they read again, and that request records them anew. The threads with
-    /// an id stay recorded.
+    /// This removes the record of unknown readers, because each wait for them costs a fixed time. They must send a
+    /// request before they read again, and that request records them anew.
     pub fn take_others(&mut self, tid: u32) -> Readers {
         let now = Instant::now();
         self.threads.retain(|(_, noted)| now < *noted + LATE_TIME);
@@ -63,7 +57,7 @@ impl Readers {
     /// Block until no reader can still use a page that was dropped before this call, for [`LATE_TIME`] at most.
     pub fn wait(self) {
         let begun = Instant::now();
-        // A thread that sleeps now is not between the two steps, so only the threads that are awake need watching.
+        // A thread that sleeps now is not between the two steps.
         let mut awake = Vec::from_iter(self.threads.iter().filter_map(|(tid, _)| Awake::of(*tid)));
         // The progress of unknown threads cannot be observed, so they get a fixed time.
         if self.unknown.is_some() {
@@ -71,7 +65,6 @@ impl Readers {
         }
         while !awake.is_empty() && begun.elapsed() < LATE_TIME {
             std::thread::sleep(POLL_PAUSE);
-            // Keep the threads that have neither slept nor run in user mode since.
             awake.retain(Awake::may_be_stalled);
         }
     }

@@ -1,8 +1,6 @@
 //! Lowers the kernel's size of a file, and learns whether that has worked.
 //!
-//! The kernel keeps its own *copy* of a file's attributes, and only a reply of the mount can lower the size in the
-//! copy. But the kernel silently [discards](super::inode) a reply if anything else has updated the copy since the
-//! request began. So this could happen:
+//! Only a reply can lower the size in the kernel's copy, and the kernel may [discard](super::inode) that reply:
 //!
 //! 1. Another mount truncates a file from 200 to 100 bytes.
 //! 2. A program here calls `lseek(SEEK_END)`. The kernel requests the attributes, and the mount replies with 100.
@@ -10,15 +8,12 @@
 //! 4. `lseek` takes the size from the copy, and returns 200.
 //!
 //! So in step 2 the mount holds the program's reply back, and one of its own threads, the *refresher*, first corrects
-//! the copy. It calls `statx` on the file twice:
+//! the copy. In such a *refresh*, one `statx` forces the kernel to ask the mount, and a second one returns the copy. If
+//! that still has 200, the refresher tries again. Once the copy has 100, the kernel discards the replies to all earlier
+//! requests.
 //!
-//! * The first call forces the kernel to ask the mount, and returns 100.
-//! * The second call returns the copy. If that still has 200, the refresher tries again.
-//!
-//! Once the copy has 100, the kernel discards the replies to all earlier requests, so none can bring the 200 back.
-//!
-//! The refresher opens the file through a descriptor of the program, in `/proc`. It does not use the file's path,
-//! because resolving a path takes the locks of directories, and a thread that waits for a reply may hold those.
+//! The refresher opens the file through a descriptor of the program, in `/proc`. Resolving the file's path would take
+//! the locks of directories, and a thread that waits for a reply may hold those.
 
 use keelfs_base::proc;
 use keelfs_fs::Ino;
@@ -28,18 +23,16 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-/// How often the refresher tries. Each reply that another thread processes meanwhile can make one try fail.
+/// Each reply that another thread processes meanwhile can make one try fail.
 const TRIES: usize = 8;
 
-/// Identifies a file on this machine.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct FileId {
-    /// The major and minor device number.
     device: (u32, u32),
     ino: u64,
 }
 
-/// The descriptors that a thread of a program has of one file, while the thread waits for a reply about that file.
+/// The descriptors that a waiting caller has of one file.
 pub struct FileDescriptors {
     id: FileId,
     /// Their paths in `/proc`. The thread's system call uses one of them, but the mount does not know which. Other
@@ -49,11 +42,9 @@ pub struct FileDescriptors {
 
 struct RefreshRequest {
     file: FileDescriptors,
-    /// Gets whether the kernel has accepted a reply to the refresher.
     done: Sender<bool>,
 }
 
-/// The outcome of one try to correct the kernel's copy.
 enum Try {
     Accepted,
     Discarded,
@@ -62,15 +53,14 @@ enum Try {
 
 /// The handle of the refresher's thread, which ends when this is dropped.
 pub struct Refresher {
-    /// The major and minor device number of the mount.
     device: (u32, u32),
-    /// The id of the refresher's thread, by which the mount recognizes its requests.
+    /// The mount recognizes the refresher's requests by this id.
     pub tid: u32,
     requests: Sender<RefreshRequest>,
 }
 
 impl Refresher {
-    /// Start the thread. `device`: the major and minor device number of the mount.
+    /// `device`: the major and minor device number of the mount.
     pub fn start(device: (u32, u32)) -> std::io::Result<Refresher> {
         let (requests, received_requests) = channel();
         let (started, start_result) = channel();
@@ -79,16 +69,15 @@ impl Refresher {
         Ok(Refresher { device, tid, requests })
     }
 
-    /// Find the descriptors that the thread `tid` has of a file. `None`: it has none, or the mount may not list them.
-    /// Takes time in proportion to all descriptors of the thread, but sends no request to the mount.
+    /// `None`: the thread has no descriptor of the file, or the mount may not list them. Takes time in proportion to
+    /// all descriptors of the thread, but sends no request to the mount.
     pub fn find(&self, tid: u32, ino: Ino) -> Option<FileDescriptors> {
         let id = FileId { device: self.device, ino: ino.0 };
         let descriptors: Vec<_> = proc::descriptors(tid).filter(|path| id_of(CWD, path) == Some(id)).collect();
         (!descriptors.is_empty()).then_some(FileDescriptors { id, descriptors })
     }
 
-    /// Have the refresher ask for the attributes of this file. Blocks for `time` at most. Returns whether the kernel
-    /// has accepted a reply to the refresher.
+    /// Blocks for `time` at most. Returns whether the kernel has accepted a reply to the refresher.
     pub fn refresh(&self, file: FileDescriptors, time: Duration) -> bool {
         let (done, result) = channel();
         let sent = self.requests.send(RefreshRequest { file, done });
@@ -103,8 +92,8 @@ impl Refresher {
 /// write to a descriptor.
 fn run(started: &Sender<std::io::Result<u32>>, requests: &Receiver<RefreshRequest>) {
     // The mount may be killed while this thread waits in `statx` for the mount's reply. Only the close of the FUSE
-    // device then ends that wait, but the device stays open while any thread has its descriptor. So this thread leaves
-    // the table of descriptors that the other threads share, and takes an empty one.
+    // device then ends that wait, but the device stays open while any thread has its descriptor. So this thread takes
+    // an empty table of descriptors.
     // SAFETY: this closes descriptors only in a new table of this thread, and the thread uses none of them.
     let result = unsafe { libc::syscall(libc::SYS_close_range, 0, u32::MAX, libc::CLOSE_RANGE_UNSHARE) };
     let tid = rustix::thread::gettid().as_raw_pid() as u32;
@@ -119,15 +108,13 @@ fn run(started: &Sender<std::io::Result<u32>>, requests: &Receiver<RefreshReques
     }
 }
 
-/// Open the file through the first descriptor that still leads to it.
 fn open_any(file: &FileDescriptors) -> Option<OwnedFd> {
-    // With `O_PATH`, the kernel sends the mount no `open` request, and the result still serves for `statx`.
+    // With `O_PATH`, the kernel sends the mount no `open` request.
     let open = |path| rustix::fs::open(path, OFlags::PATH, Mode::empty()).ok();
-    // Another thread may have closed a descriptor and reused its number, so check which file was opened.
+    // Another thread may have closed a descriptor and reused its number.
     file.descriptors.iter().filter_map(open).find(|opened| id_of(opened, Path::new("")) == Some(file.id))
 }
 
-/// Returns whether the kernel has accepted a reply to the refresher within [`TRIES`].
 fn ask_until_accepted(file: &OwnedFd) -> bool {
     for _ in 0..TRIES {
         match ask_and_compare(file) {
@@ -139,10 +126,8 @@ fn ask_until_accepted(file: &OwnedFd) -> bool {
     false
 }
 
-/// Force a request, and compare the kernel's copy with the reply to it.
 fn ask_and_compare(file: &OwnedFd) -> Try {
-    // The kernel bases decisions not only on the size, but also on the permissions and the link count. After a refresh,
-    // the mount assumes that the copy agrees with the reply in all of these.
+    // After a refresh, the mount assumes that the copy agrees with the reply in all decisive attributes.
     let decisive = |stat: Statx| (stat.stx_size, stat.stx_mode, stat.stx_uid, stat.stx_gid, stat.stx_nlink);
     let Some(replied) = statx(file, Path::new(""), AtFlags::STATX_FORCE_SYNC) else { return Try::StatxFailed };
     let Some(copy) = statx(file, Path::new(""), AtFlags::STATX_DONT_SYNC) else { return Try::StatxFailed };

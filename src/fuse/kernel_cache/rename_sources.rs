@@ -11,14 +11,13 @@ use std::time::{Duration, Instant};
 /// How long a thread may get no processor between the two lookups of its rename.
 const SOURCE_TIME: Duration = Duration::from_secs(10);
 
-/// An inode, and the name at which a thread has found it.
 #[derive(Clone)]
 pub struct Source {
     pub ino: Ino,
     pub at: Location,
 }
 
-/// What a thread has found at the last two names that it has looked up.
+/// What a thread has found at its last two lookups.
 #[derive(Clone)]
 pub struct Lookups {
     last: Source,

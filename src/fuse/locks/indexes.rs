@@ -1,21 +1,18 @@
-//! Recognizes *indexes*: files that the processes of a database share as mapped memory, such as `app.db-shm` of SQLite,
-//! or `lock.mdb` of LMDB. Mappings are not coherent between mounts. So a mount takes a [claim](super::claims) on such
-//! a file: a lock that keeps the programs of all other mounts from locking it.
+//! Recognizes the indexes that need a [claim](super::claims), such as `app.db-shm` of SQLite, or `lock.mdb` of LMDB.
 //!
-//! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, which
-//! it does right before an open. A name that ends in `-shm` is enough. But LMDB's names, `lock.mdb` and `*-lock`, also
-//! fit files of other programs. So a file with such a name is only a *candidate*, until a program locks it as LMDB
-//! does.
+//! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, right
+//! before an open. A name that ends in `-shm` is enough. But LMDB's names also fit files of other programs. So a file
+//! with such a name is only a *candidate*, until a program locks it as LMDB does.
 //!
 //! A program that opens an LMDB database must not wait for another mount, or this could happen (`mdb_env_excl_lock`):
 //!
 //! 1. A program tries an exclusive lock on the first byte of the index. With that lock, it would build the index anew.
 //!    But another mount has the claim, so the program waits for a shared lock instead.
-//! 2. The other mount's machine fails. The current index was only in its memory, and is not written back.
+//! 2. The other mount's machine fails. The current index was only in its memory.
 //! 3. The program gets the shared lock, assumes that the former holder has left a valid index, and uses an old one.
 //!
-//! So the mount remembers that the exclusive lock of step 1 has failed (a *conflict*), and then refuses the shared lock
-//! instead of letting the program wait.
+//! So the mount remembers that the exclusive lock of step 1 has failed (a *conflict*), and then refuses the shared
+//! lock.
 
 use crate::kernel_cache::expiring::Expiring;
 use keelfs_fs::{Ino, LockRange};
@@ -24,7 +21,6 @@ use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
-/// The suffix that SQLite appends to the name of a database.
 const INDEX_SUFFIX: &[u8] = b"-shm";
 /// LMDB's index in the directory of a database, and the suffix for a database that is one file.
 const LMDB_NAME: &[u8] = b"lock.mdb";
@@ -34,14 +30,12 @@ pub const LMDB_RANGE: LockRange = LockRange { start: 0, end: 0 };
 /// An index is remembered until at least this many others have been looked up. At most twice as many are remembered.
 const RECENT_MAX: usize = 32_768;
 
-/// The most recently looked up indexes.
 #[derive(Default)]
 pub struct Indexes {
-    /// The files that count as indexes.
     recognized: Mutex<RecentInodes>,
-    /// Files with a name that LMDB uses. A recognized index of LMDB is in both sets, which tells it from SQLite's.
+    /// A recognized index of LMDB is in both sets, which tells it from SQLite's.
     candidates: Mutex<RecentInodes>,
-    /// The inodes and handles whose exclusive lock on an index of LMDB has just failed because of another mount.
+    /// By inode and handle.
     lmdb_conflicts: Mutex<Expiring<(Ino, u64), ()>>,
     /// The kernel refuses a shared mapping of a file that is open for direct IO.
     maps_only_cached_files: AtomicBool,
@@ -68,7 +62,6 @@ impl RecentInodes {
 }
 
 impl Indexes {
-    /// The kernel has found this inode under this name.
     pub fn record(&self, ino: Ino, name: &[u8]) {
         if name.ends_with(INDEX_SUFFIX) {
             self.recognize(ino);
@@ -77,12 +70,11 @@ impl Indexes {
         }
     }
 
-    /// Count this file as an index.
     pub fn recognize(&self, ino: Ino) {
         self.recognized.lock().insert(ino);
     }
 
-    /// Whether this file counts as an index. A candidate does not, until it is recognized.
+    /// A candidate does not count until it is recognized.
     pub fn contains(&self, ino: Ino) -> bool {
         self.recognized.lock().contains(ino)
     }
@@ -95,21 +87,17 @@ impl Indexes {
         self.maps_only_cached_files.store(true, Relaxed);
     }
 
-    /// Whether this is an index of SQLite, and the kernel can map it only without direct IO.
-    ///
-    /// Mounts open files for direct IO, and kernels before Linux 6.6 refuse a shared mapping of such a file. So there
-    /// the mount opens SQLite's index with the page cache instead. The same would not be enough for LMDB, which also
-    /// maps its data file. That file needs direct IO, or LMDB's `pwrite` calls on it would not be atomic.
+    /// Kernels before Linux 6.6 refuse a shared mapping of a file that is open for direct IO, so there SQLite's index
+    /// uses the page cache. That would not be enough for LMDB, which also maps its data file. That file needs direct
+    /// IO, or LMDB's `pwrite` calls on it would not be atomic.
     pub fn needs_page_cache(&self, ino: Ino) -> bool {
         self.maps_only_cached_files.load(Relaxed) && self.contains(ino) && !self.has_name_of_lmdb(ino)
     }
 
-    /// LMDB's exclusive lock through this handle has failed because of another mount. Remember that until this time.
     pub fn note_lmdb_conflict(&self, ino: Ino, handle: u64, until: Instant) {
         self.lmdb_conflicts.lock().insert((ino, handle), (), until);
     }
 
-    /// Whether such a conflict is recorded for this handle. This removes the record.
     pub fn take_lmdb_conflict(&self, ino: Ino, handle: u64) -> bool {
         self.lmdb_conflicts.lock().remove(&(ino, handle)).is_some()
     }

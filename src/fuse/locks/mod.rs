@@ -1,12 +1,8 @@
 //! The locks of this mount: which owner holds or requests locks on which inode, and through which handle.
 //!
-//! The cluster grants the locks, but a close must end them, and only the mount sees a close. For example, a program
-//! calls `flock`, and later closes the file without an unlock. The mount finds the lock here by the file's handle, and
-//! begins a *release*: it sends a command in the background that ends the lock.
-//! [`operations::locks`](crate::operations::locks) sends the commands; this module keeps the records.
-//!
-//! An *owner* is the number by which the kernel says whose lock it is: that of a process for a classic `fcntl` lock,
-//! and that of an open file for `flock`. A *handle* is the mount's number for an open file.
+//! The cluster grants the locks, but a close must end them, and only the mount sees a close.
+//! [`operations::locks`](crate::operations::locks) sends the commands; this module keeps the records. The kernel's
+//! number for an owner stands for a process with a classic `fcntl` lock, and for an open file with `flock`.
 //!
 //! Invariants:
 //!
@@ -46,11 +42,10 @@ use tokio::sync::Notify;
 /// refusals a lock counts as *polled*: each further try begins with a query, and sends the command only if the lock is
 /// free.
 const POLLED_AFTER_REFUSALS: u32 = 10;
-/// Once a refused lock was found free, it counts as polled only after this many further refusals. Such a lock passes
-/// from one holder to the next, and may be free only for a moment in between. If each try began with a query, the
-/// command after the query would come too late each time.
+/// Once a refused lock was found free, it counts as polled only after this many further refusals. Such a lock may be
+/// free only for a moment between two holders, and the command after a query would come too late each time.
 const POLLED_AGAIN_AFTER_REFUSALS: u32 = 10_000;
-/// The most locks whose refusals are counted. At this limit, all counts are cleared.
+/// At this limit, all counts of refusals are cleared.
 const REFUSED_LOCKS_MAX: usize = 10_000;
 
 /// A lock that a program tries to get without waiting.
@@ -61,16 +56,12 @@ pub(crate) struct WantedLock {
     pub mode: LockMode,
 }
 
-/// The records of one mount's locks.
 #[derive(Default)]
 pub struct LockTable {
     state: Mutex<TableState>,
-    /// Notified when a release has ended.
     release_notify: Notify,
-    /// How many waits for a lock this mount has cancelled. See [`LockTable::cancels`].
+    /// See [`LockTable::cancels`].
     cancels: AtomicU64,
-    /// Recognizes the files that a database shares between its processes as memory. They need a [claim](claims): a lock
-    /// of the mount itself that excludes all other mounts.
     indexes: Indexes,
     claimed: Mutex<ClaimedLocks>,
     /// For each lock that was refused: after how many further refusals it counts as polled.
@@ -82,14 +73,13 @@ struct TableState {
     entries: HashMap<Ino, Vec<LockEntry>>,
     /// The number of releases in progress, by inode.
     releasing: HashMap<Ino, usize>,
-    /// The number of requests that were granted so far, on any inode. Each grant gets the new count as its number, so
-    /// that an unlock can tell the grants before it from later ones.
+    /// The number of requests that were granted so far, on any inode. It numbers the grants, so that an unlock can tell
+    /// earlier grants from later ones.
     grants: u64,
     /// The inodes that this mount has claimed, or may have claimed.
     claims: HashMap<Ino, Claim>,
 }
 
-/// The result of the command that claims an inode.
 #[derive(Clone, Copy)]
 enum Claim {
     GrantedIn(SessionId),
@@ -97,8 +87,7 @@ enum Claim {
     Unknown,
 }
 
-/// The locks of this mount's programs on claimed files. The cluster knows only the claim, and the mount decides the
-/// conflicts between these locks.
+/// The locks of this mount's programs on claimed files.
 #[derive(Default)]
 struct ClaimedLocks {
     /// The session of the claims.
@@ -106,7 +95,7 @@ struct ClaimedLocks {
     locks: Locks,
 }
 
-/// Identifies who requests locks on an inode.
+/// A *requester*: who requests locks on an inode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Requester {
     pub owner: LockOwner,
@@ -114,13 +103,11 @@ pub struct Requester {
     pub session: SessionId,
 }
 
-/// The requests and locks of one requester on an inode.
 #[derive(Debug)]
 struct LockEntry {
     requester: Requester,
-    /// The number of requests without an outcome.
     pending: usize,
-    /// The number of pending requests whose caller was killed. What they get must be released.
+    /// The number of pending requests whose caller was killed.
     abandoned: usize,
     granted: GrantedRanges,
     /// The mount keeps these locks itself, under its [claim](claims) of the file.
@@ -132,12 +119,10 @@ impl LockTable {
         &self.indexes
     }
 
-    /// Whether a try of this lock should begin with a query. See [`POLLED_AFTER_REFUSALS`].
     pub(crate) fn is_polled(&self, lock: WantedLock) -> bool {
         self.refusals_left.lock().get(&lock) == Some(&0)
     }
 
-    /// A try of this lock was refused, which brings the lock one refusal closer to counting as polled.
     pub(crate) fn note_refused(&self, lock: WantedLock) {
         let mut locks = self.refusals_left.lock();
         if locks.len() >= REFUSED_LOCKS_MAX {
@@ -147,7 +132,7 @@ impl LockTable {
         *left = left.saturating_sub(1);
     }
 
-    /// The lock was granted, or a query has found it free. See [`POLLED_AGAIN_AFTER_REFUSALS`].
+    /// The lock was granted, or a query has found it free.
     pub(crate) fn note_free(&self, lock: WantedLock) {
         if let Some(left) = self.refusals_left.lock().get_mut(&lock) {
             *left = POLLED_AGAIN_AFTER_REFUSALS;
@@ -161,28 +146,24 @@ impl LockTable {
         state.entries.get(&ino)?.iter().find(holds).map(|entry| entry.requester.session)
     }
 
-    /// Whether this requester has got locks, and has not unlocked them. That stays true if the cluster has dropped the
-    /// locks because their session has ended.
+    /// This stays true if the cluster has dropped the locks because their session has ended.
     pub fn holds(&self, ino: Ino, requester: Requester) -> bool {
         self.state.lock().entry(ino, requester).is_some_and(|entry| entry.granted.is_any())
     }
 
-    /// As [`LockTable::holds`], for an owner, through any handle.
     pub fn is_held_by(&self, ino: Ino, owner: LockOwner) -> bool {
         let is_own = |entry: &LockEntry| entry.requester.owner == owner && entry.granted.is_any();
         self.state.lock().entries.get(&ino).is_some_and(|entries| entries.iter().any(is_own))
     }
 
-    /// Whether the cluster may have a lock of this owner on the inode, or may still grant one. A close removes the
-    /// entry of its locks before the cluster has released them, and releases are not recorded by owner. So while any
-    /// release on the inode is in progress, the answer is yes.
+    /// Whether the cluster may have a lock of this owner on the inode, or may still grant one. Releases are not
+    /// recorded by owner, so the answer is yes during any release on the inode.
     pub(crate) fn may_be_held_by(&self, ino: Ino, owner: LockOwner) -> bool {
         let state = self.state.lock();
         let mut entries = state.entries.get(&ino).into_iter().flatten();
         state.releasing.contains_key(&ino) || entries.any(|entry| entry.requester.owner == owner && entry.is_active())
     }
 
-    /// Whether a program on this mount holds a lock on the inode.
     pub fn is_locked(&self, ino: Ino) -> bool {
         self.state.lock().entries.get(&ino).is_some_and(|entries| entries.iter().any(|entry| entry.granted.is_any()))
     }
@@ -193,7 +174,6 @@ impl TableState {
         self.entries.get_mut(&ino)?.iter_mut().find(|entry| entry.requester == requester)
     }
 
-    /// Remove the entries that neither hold nor request a lock.
     fn remove_idle(&mut self, ino: Ino) {
         let Some(entries) = self.entries.get_mut(&ino) else { return };
         entries.retain(LockEntry::is_active);
@@ -204,7 +184,6 @@ impl TableState {
 }
 
 impl LockEntry {
-    /// Whether the requester holds or requests a lock.
     fn is_active(&self) -> bool {
         self.pending > 0 || self.granted.is_any()
     }

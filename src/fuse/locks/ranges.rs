@@ -1,22 +1,19 @@
-//! The ranges of one file that one *requester* has locked: one lock owner, through one open file.
+//! The ranges of one file that one requester has locked.
 //!
-//! The cluster has the exact locks. The mount only needs to know whether a close has any lock to release. So these
-//! records may cover more than is locked, which costs a needless release, but never less, which would leave a lock
-//! behind.
+//! The cluster has the exact locks. These records may cover more, which costs a needless release, but never less, which
+//! would leave a lock behind.
 
 use keelfs_fs::LockRange;
 
-/// Limit of ranges that are recorded for one requester. If there are more, they count as one lock on the whole file.
+/// More ranges count as one lock on the whole file.
 pub const RANGES_MAX: usize = 64;
 pub const WHOLE_FILE: LockRange = LockRange { start: 0, end: u64::MAX };
 
-/// The ranges that were granted and not unlocked since.
 #[derive(Debug, Default)]
 pub struct GrantedRanges(Vec<LockGrant>);
 
 #[derive(Clone, Copy, Debug)]
 pub struct LockGrant {
-    /// The mount numbers all its grants in the order in which it records them.
     pub number: u64,
     pub range: LockRange,
 }
@@ -37,11 +34,9 @@ impl GrantedRanges {
         self.merge_if_too_many();
     }
 
-    /// Record that `range` was unlocked. `up_to` is the number of the latest grant when the unlock was sent.
-    ///
-    /// While the unlock was in flight, another thread may have locked the range again, and got a grant with a higher
-    /// number. The cluster may have applied that lock after the unlock, and then it still holds. So the range is cut
-    /// only out of the grants with numbers up to `up_to`.
+    /// `up_to` is the number of the latest grant when the unlock was sent. Another thread may have locked the range
+    /// again meanwhile, and the cluster may have applied that lock after the unlock. So grants with higher numbers
+    /// stay.
     pub fn unlocked(&mut self, range: LockRange, up_to: u64) {
         let (older, newer): (Vec<LockGrant>, Vec<LockGrant>) = self.0.iter().partition(|grant| grant.number <= up_to);
         self.0 = newer;
@@ -51,11 +46,10 @@ impl GrantedRanges {
         self.merge_if_too_many();
     }
 
-    /// Replace too many ranges by one that covers the whole file.
     fn merge_if_too_many(&mut self) {
         if self.0.len() > RANGES_MAX {
-            // The merged grant stands for the newest grant too, so it takes that grant's number. With a lower number,
-            // `unlocked` could cut it for an unlock that was sent before the newest grant.
+            // With a lower number, `unlocked` could cut the merged grant for an unlock that was sent before the newest
+            // grant.
             let number = self.0.iter().map(|grant| grant.number).max().unwrap_or_default();
             self.0 = vec![LockGrant { number, range: WHOLE_FILE }];
         }

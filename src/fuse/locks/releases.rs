@@ -1,9 +1,8 @@
 //! Which locks a close ends, and the releases that are in progress.
 //!
-//! The kernel reports a close twice. It sends the request `flush` for each descriptor ([`LockTable::flushed`]), and the
-//! request `release` for the last descriptor of an open file, or *handle* ([`LockTable::released`]). Each request ends
-//! some locks. These two functions remove those locks from the mount's table, and return their *owners*, which are the
-//! kernel's numbers for a process or an open file.
+//! The kernel sends `flush` for each descriptor ([`LockTable::flushed`]), and `release` for the last descriptor of a
+//! handle ([`LockTable::released`]). These two functions remove the locks that end from the table, and return their
+//! owners.
 //!
 //! The cluster still has the locks then. So the mount *releases* each owner: it sends a command in the background that
 //! ends the owner's locks on the inode, and then calls [`LockTable::release_ended`]. Below, "a release" is this step,
@@ -13,7 +12,6 @@
 use super::{LockTable, Requester, TableState};
 use keelfs_fs::{Ino, LockOwner};
 
-/// What was closed.
 #[derive(Clone, Copy)]
 enum Close {
     /// A descriptor of the process with this owner number.
@@ -25,8 +23,6 @@ enum Close {
 }
 
 impl Close {
-    /// Whether the close ends the locks of this *requester*: an owner, with the handle and the session through which it
-    /// locks.
     fn ends_locks_of(self, requester: Requester) -> bool {
         match self {
             Close::Descriptor { owner } => requester.owner == LockOwner::Posix(owner),
@@ -37,23 +33,19 @@ impl Close {
 }
 
 impl LockTable {
-    /// A process has closed a descriptor of the inode. This ends all its fcntl locks on the inode, whichever descriptor
-    /// they were taken through. Returns the owners to release.
+    /// A close ends all fcntl locks of the process on the inode, whichever descriptor they were taken through.
     pub fn flushed(&self, ino: Ino, owner: u64) -> Vec<LockOwner> {
         self.begin_releases(ino, Close::Descriptor { owner })
     }
 
-    /// The last descriptor of a handle was closed. This ends all locks that were taken through it. Returns the owners
-    /// to release.
-    ///
-    /// The kernel reports this close late, and may have given the same owner number to another open file by then.
-    /// Releasing the owner would end the locks of that file too. So an owner that uses the inode through another handle
-    /// is not returned now, but when that handle is closed.
+    /// The kernel reports the last close of a handle late, and may have given the same owner number to another open
+    /// file by then. So an owner that uses the inode through another handle is not returned now, but when that handle
+    /// is closed.
     pub fn released(&self, ino: Ino, handle: u64) -> Vec<LockOwner> {
         self.begin_releases(ino, Close::Handle(handle))
     }
 
-    /// The mount has ended, which closes all its files. Returns the owners to release, each with its inode.
+    /// The mount has ended, which closes all its files.
     pub fn all_released(&self) -> Vec<(Ino, LockOwner)> {
         let inodes: Vec<Ino> = self.state.lock().entries.keys().copied().collect();
         let mut all = Vec::new();
@@ -65,8 +57,7 @@ impl LockTable {
         all
     }
 
-    /// Remove the granted locks that the close ends, and return their owners without duplicates. The release of these
-    /// owners counts as in progress. Pending requests stay in the table, because they may be granted later.
+    /// Pending requests stay in the table, because they may be granted later.
     fn begin_releases(&self, ino: Ino, close: Close) -> Vec<LockOwner> {
         let mut state = self.state.lock();
         let entries = state.entries.get_mut(&ino).map(Vec::as_mut_slice).unwrap_or_default();
@@ -78,7 +69,6 @@ impl LockTable {
             entry.granted.clear();
         }
 
-        // Leave out an owner that holds or requests a lock through a handle that the close does not concern.
         let is_still_in_use = |owner: &LockOwner| {
             let mut of_owner = entries.iter().filter(|entry| entry.requester.owner == *owner);
             of_owner.any(|entry| entry.is_active() && !close.ends_locks_of(entry.requester))
@@ -87,8 +77,6 @@ impl LockTable {
         owners.sort_unstable();
         owners.dedup();
 
-        // On the index file of a database, the mount holds one lock in the cluster for all its programs, the *claim*.
-        // The claim has an owner of its own. Release that owner too if no program needs the claim any more.
         owners.extend(state.take_unused_claim(ino));
         state.release_started(ino, owners.len());
         state.remove_idle(ino);
@@ -99,8 +87,7 @@ impl LockTable {
         self.state.lock().releasing.contains_key(&ino)
     }
 
-    /// Count a release as in progress until [`LockTable::release_ended`]. This is for undoing the lock request of a
-    /// killed thread. The functions for a close count their releases themselves.
+    /// For undoing the lock request of a killed thread. The functions for a close count their releases themselves.
     pub fn release_started(&self, ino: Ino) {
         self.state.lock().release_started(ino, 1);
     }
@@ -116,7 +103,6 @@ impl LockTable {
         self.release_notify.notify_waiters();
     }
 
-    /// Wait until no release on the inode is in progress.
     pub async fn wait_for_releases(&self, ino: Ino) {
         loop {
             let ended = self.release_notify.notified();
@@ -129,7 +115,6 @@ impl LockTable {
 }
 
 impl TableState {
-    /// Count the releases of this many owners as in progress.
     pub(super) fn release_started(&mut self, ino: Ino, owners: usize) {
         if owners > 0 {
             *self.releasing.entry(ino).or_default() += owners;

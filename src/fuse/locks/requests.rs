@@ -1,14 +1,8 @@
 //! A request for a lock, from before it is sent until its outcome is known.
 //!
-//! The mount records its lock requests, so that it knows which locks to release when a file is closed.
-//! [`LockTable::begin`] *counts* a request as pending, and [`LockTable::end`] records what it got.
-//!
-//! Each record belongs to a *requester*, which has three parts: the lock owner (the kernel's number for a process or an
-//! open file), the handle of the open file, and the mount's session.
-//!
-//! If the requesting program is killed in between, the request is *abandoned*. The cluster may still grant it, and the
-//! mount must then release that lock. Such a request goes through [`LockTable::abandon`], [`LockTable::must_release`]
-//! if it was granted, and [`LockTable::abandoned_ended`].
+//! If the caller is killed in between, the request is *abandoned*. The cluster may still grant it, and the mount must
+//! then release that lock. Such a request goes through [`LockTable::abandon`], [`LockTable::must_release`] if it was
+//! granted, and [`LockTable::abandoned_ended`].
 
 use super::ranges::{GrantedRanges, LockGrant};
 use super::{LockEntry, LockTable, Requester, TableState};
@@ -20,11 +14,10 @@ use std::sync::atomic::Ordering;
 pub enum Begin {
     /// It may be sent, and is counted until [`LockTable::end`].
     Counted,
-    /// Locks of a closed file are being released on the inode, and could conflict with the request. Try again after
-    /// that.
+    /// Locks of a closed file are being released on the inode. Try again after that.
     Releasing,
-    /// The handle has lost locks, because the session in which it took them has ended. It may take no new ones, so that
-    /// its program cannot continue as if it had held them all along.
+    /// The handle has lost locks with their session. It may take no new ones, so that its program cannot continue as if
+    /// it had held them all along.
     Lapsed,
     /// The kernel has reused the owner number of a closed file, before reporting that close. The cluster still has the
     /// closed file's locks, and would take them for the requester's. So the mount must release the owner's old locks,
@@ -44,8 +37,7 @@ impl LockTable {
             return Begin::Lapsed;
         }
 
-        // The owner of an `flock` is one open file, and so has one handle. If the table has this owner with another
-        // handle, that is an earlier file, which was closed.
+        // The owner of an `flock` has one handle, so another handle is that of an earlier file, which was closed.
         if matches!(requester.owner, LockOwner::Flock(_)) {
             let had_grants = state.clear_grants_of_other_handles(ino, requester);
             if had_grants {
@@ -55,9 +47,7 @@ impl LockTable {
             }
         }
 
-        // Normally the cluster keeps the lock. But the mount *claims* the index file of a database as a whole, and
-        // keeps the locks on that file itself (see `claims`). An unlock must go to where the lock is kept, so an
-        // existing entry keeps its `is_claimed`.
+        // An unlock must go to where the lock is kept, so an existing entry keeps its `is_claimed`.
         let is_claimed = state.needs_claim(ino, requester.owner, &self.indexes);
         let entries = state.entries.entry(ino).or_default();
         match entries.iter_mut().find(|entry| entry.requester == requester) {
@@ -78,7 +68,6 @@ impl LockTable {
         self.state.lock().end(ino, requester, granted);
     }
 
-    /// The program that has made a counted request was killed.
     pub fn abandon(&self, ino: Ino, requester: Requester) {
         let mut state = self.state.lock();
         if let Some(entry) = state.entry(ino, requester) {
@@ -110,13 +99,12 @@ impl LockTable {
         self.state.lock().abandoned_ended(ino, requester, None);
     }
 
-    /// The mount numbers all its grants. This is the number of the latest one, for [`LockTable::unlocked`].
+    /// The number of the latest grant, for [`LockTable::unlocked`].
     pub fn grants(&self) -> u64 {
         self.state.lock().grants
     }
 
-    /// The owner has unlocked a range. `up_to` is what [`LockTable::grants`] returned before the unlock was sent. A
-    /// grant with a higher number stays recorded, because the cluster may have made that grant after the unlock.
+    /// `up_to` is what [`LockTable::grants`] returned before the unlock was sent.
     pub fn unlocked(&self, ino: Ino, owner: LockOwner, range: LockRange, up_to: u64) {
         let mut state = self.state.lock();
         let entries = state.entries.get_mut(&ino).into_iter().flatten();
@@ -128,11 +116,9 @@ impl LockTable {
 
     /// The number of lock waits that this mount has cancelled or is about to cancel.
     ///
-    /// A waiting thread can be cancelled without knowing it: a cancel ends every wait of an owner for a range, also
-    /// those of the owner's other threads. If the owner has an older lock on the range, such as a shared one, the
-    /// cancelled wait even looks granted: the owner no longer waits, and holds the range.
-    ///
-    /// So a thread reads this number before and after its wait. If the number is unchanged, the wait was not cancelled.
+    /// A cancel ends every wait of an owner for a range, also those of the owner's other threads. If the owner has an
+    /// older lock on the range, such as a shared one, the cancelled wait even looks granted. So a thread reads this
+    /// number before and after its wait. If the number is unchanged, the wait was not cancelled.
     pub fn cancels(&self) -> u64 {
         self.cancels.load(Ordering::SeqCst)
     }
@@ -144,7 +130,6 @@ impl LockTable {
 }
 
 impl TableState {
-    /// Whether the requester's handle has got locks in another session.
     fn has_lapsed(&self, ino: Ino, requester: Requester) -> bool {
         let entries = self.entries.get(&ino).into_iter().flatten();
         let mut of_handle = entries.filter(|entry| entry.requester.handle == requester.handle);
@@ -172,7 +157,7 @@ impl TableState {
         self.end(ino, requester, granted);
     }
 
-    /// Remove the grants that the requester's owner has through other handles. Returns whether there were any.
+    /// Returns whether there were any.
     fn clear_grants_of_other_handles(&mut self, ino: Ino, requester: Requester) -> bool {
         let is_other_handle = |other: Requester| other.owner == requester.owner && other.handle != requester.handle;
         let entries = self.entries.get_mut(&ino).into_iter().flatten();

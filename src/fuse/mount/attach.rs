@@ -1,9 +1,7 @@
-//! Makes the mount in the kernel.
+//! Makes the mount in the kernel, and passes the open `/dev/fuse`, the *device*, to fuser.
 //!
-//! A FUSE mount is tied to an open descriptor of `/dev/fuse`, the *device*, which delivers the kernel's requests. The
-//! library fuser could mount by itself, but the `mnt` module of fuser 0.21 cannot set the file system type
-//! `fuse.keelfs` when it mounts as root. So keelfs makes the mount, and then passes the device to fuser. Root uses
-//! `mount(2)`. Other users need the setuid program `fusermount3`.
+//! fuser could mount by itself, but version 0.21 cannot set the file system type `fuse.keelfs` when it mounts as root.
+//! Root uses `mount(2)`. Other users need the setuid program `fusermount3`.
 
 use super::error::{DEVICE, FUSERMOUNT, MountError, refused, warn_without_effect};
 use super::flags::flags;
@@ -22,11 +20,8 @@ use std::process::{Command, Stdio};
 const SUBTYPE: &str = "keelfs";
 const SELINUX: &str = "/sys/fs/selinux/enforce";
 
-/// Who makes the mount.
 pub enum Mounter {
-    /// This process runs as root, and has opened the device itself.
     Root { device: File },
-    /// `fusermount3` mounts for this user, and returns the open device.
     Fusermount,
 }
 
@@ -39,7 +34,7 @@ impl Mounter {
         }
     }
 
-    /// Mount at a canonical path. Returns the device that delivers the kernel's requests.
+    /// Mount at a canonical path. Returns the device.
     pub fn mount(self, path: &Path, options: &MountOptions) -> Result<OwnedFd, MountError> {
         match self {
             Mounter::Root { device } => mount_as_root(path, options, device),
@@ -48,15 +43,12 @@ impl Mounter {
     }
 }
 
-/// The options for the kernel's FUSE driver, separated by commas.
 fn fuse_options(options: &MountOptions) -> String {
     let mut words = vec!["default_permissions"];
     if options.allow_other {
         words.push("allow_other");
     }
     if options.write_behind.is_some() {
-        // The kernel's table of mounts, `/proc/mounts`, lists only options that the kernel knows. So one such option,
-        // with a value that has no effect, stands for `write-behind` there.
         words.push(WRITE_BEHIND_MARK);
     }
     words.join(",")
@@ -86,20 +78,18 @@ fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<Ow
     Ok(device.into())
 }
 
-/// Make the file system of a read-only mount writable again, and leave the mount itself read-only. The kernel has one
-/// read-only flag for a file system and one for each mount of it, and `mount(2)` sets both.
+/// The kernel has one read-only flag for a file system and one for each mount of it, and `mount(2)` sets both.
 ///
-/// The option `notify` needs this. Its [replay process](crate::replay) raises inotify events by repeating the changes
-/// of other mounts as system calls, which the kernel refuses if either flag is set. So this function clears the file
+/// The kernel refuses the calls of the [replay process](crate::replay) if either flag is set. So this clears the file
 /// system's flag, and the replay process uses a private bind mount without the mount's flag. Another program could make
-/// such a bind mount too, but gains nothing: the mount's process refuses its changes.
+/// such a bind mount too, but the adapter refuses its changes.
 fn keep_only_mount_read_only(path: &Path) -> rustix::io::Result<()> {
     let picked = fspick(rustix::fs::CWD, path, FsPickFlags::FSPICK_CLOEXEC)?;
     fsconfig_set_flag(&picked, "rw")?;
     fsconfig_reconfigure(&picked)
 }
 
-/// The SELinux labels of the options. Without SELinux the kernel would refuse them, so they are left out.
+/// Without SELinux, the kernel would refuse the labels.
 fn labels(options: &MountOptions) -> &[String] {
     if Path::new(SELINUX).exists() {
         &options.labels
@@ -118,8 +108,8 @@ fn open_device() -> Result<File, MountError> {
     })
 }
 
-/// Let `fusermount3` mount. It sends the open device back over a socket, whose descriptor it finds in the variable
-/// `_FUSE_COMMFD`. Here that is 0, because the socket is passed as its standard input.
+/// `fusermount3` sends the device back over the socket whose descriptor is in `_FUSE_COMMFD`. Here that is its standard
+/// input.
 fn mount_as_user(path: &Path, options: &MountOptions) -> Result<OwnedFd, MountError> {
     let (ours, theirs) = UnixStream::pair().map_err(|error| refused(&error))?;
     if options.devices || options.setuid {
@@ -159,8 +149,7 @@ fn mount_as_user(path: &Path, options: &MountOptions) -> Result<OwnedFd, MountEr
     }
 }
 
-/// Replace control characters and backslashes, which have a meaning in `/proc/mounts`. The `source` is the first column
-/// there.
+/// Control characters and backslashes have a meaning in `/proc/mounts`.
 fn sanitized(source: &str) -> String {
     source.chars().map(|c| if c == '\\' || c.is_control() { '_' } else { c }).collect()
 }

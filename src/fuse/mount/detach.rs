@@ -19,7 +19,6 @@ pub(super) fn detach(path: &Path) -> Result<(), MountError> {
     try_unmount(path, Unmount::Lazy).map(drop)
 }
 
-/// How to unmount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unmount {
     /// Fails while a program uses the mount.
@@ -28,7 +27,7 @@ pub enum Unmount {
     Lazy,
 }
 
-/// Returns whether the mount was removed. `false`: a program uses the mount, so it stays.
+/// `false`: a program uses the mount, so it stays.
 pub fn try_unmount(path: &Path, how: Unmount) -> Result<bool, MountError> {
     let (flags, fusermount_flag) = match how {
         Unmount::Lazy => (UnmountFlags::DETACH, "-uz"),

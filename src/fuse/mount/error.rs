@@ -3,8 +3,7 @@
 pub(super) const DEVICE: &str = "/dev/fuse";
 pub(super) const FUSERMOUNT: &str = "fusermount3";
 
-/// Why a mount or unmount failed, and what to do about it. The message does not contain the mount point; callers add
-/// it.
+/// The message does not contain the mount point; callers add it.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
     #[error("{why}; use an existing directory, or create it (mkdir -p {path})")]

@@ -22,20 +22,18 @@ pub fn flags_of(path: &Path) -> Result<MountOptions, MountError> {
         devices: !entry.has("nodev"),
         execute: !entry.has("noexec"),
         follow_links: !entry.has("nosymfollow"),
-        // A remount cannot turn write-behind on, because it is no flag. It is reported so that the caller can warn of
-        // such an attempt. The table shows only that the option is on, and not its duration, so the default stands in.
+        // A remount cannot turn write-behind on, and it is reported only for a warning about such an attempt. The table
+        // does not show its duration, so the default stands in.
         write_behind: entry.has("write-behind").then_some(Duration::from_nanos(keelfs_fs::DELEGATION_LIFETIME_NS)),
         ..MountOptions::default()
     })
 }
 
-/// Change the flags of a keelfs mount: read-only, devices, setuid bits, execution, symbolic links.
 pub fn remount(path: &Path, options: &MountOptions) -> Result<(), MountError> {
     let path = canonical(path)?;
     if !mounted_at(&path).is_some_and(|entry| entry.is_ours()) {
         return Err(refused(&"keelfs is not mounted there"));
     }
-    // The last argument is for options of the file system itself. It is empty, because only the flags change.
     rustix::mount::mount_remount(&path, flags(options), c"").map_err(|errno| refused(&errno))
 }
 

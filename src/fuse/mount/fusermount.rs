@@ -1,8 +1,5 @@
-//! Reads what the setuid program `fusermount3` returns. It mounts and unmounts for users other than root.
-//!
-//! To mount, `fusermount3` opens the *device* `/dev/fuse`, from which keelfs must then read the kernel's requests. So
-//! it passes the device's descriptor back over a Unix socket, as a control message (`SCM_RIGHTS`) that accompanies one
-//! byte without meaning. If it fails, it prints the reason to its standard error.
+//! Reads what `fusermount3` returns: the descriptor of the device, in a control message that accompanies one byte
+//! without meaning, or an error message.
 
 use super::error::MountError;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
@@ -11,7 +8,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
-/// Receive the descriptor of the device. `None`: `fusermount3` has ended without sending one.
+/// `None`: `fusermount3` has ended without sending a descriptor.
 pub(super) fn receive_device(socket: &UnixStream) -> rustix::io::Result<Option<OwnedFd>> {
     let mut byte = [0u8];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
@@ -25,12 +22,10 @@ pub(super) fn receive_device(socket: &UnixStream) -> rustix::io::Result<Option<O
     Ok(devices.flatten().next())
 }
 
-/// The error message of `fusermount3`, without its name.
 pub(super) fn message(stderr: &[u8]) -> String {
     String::from_utf8_lossy(stderr).trim().trim_start_matches("fusermount3: ").to_owned()
 }
 
-/// The error to report if `fusermount3` could not be started.
 pub(super) fn no_fusermount(error: &Error) -> MountError {
     match error.kind() {
         ErrorKind::NotFound => MountError::NoFusermount,

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-/// A mount opens its files for direct IO. This is the oldest Linux that allows shared memory mappings of such files.
+/// The oldest Linux that allows shared mappings of files that are open for direct IO.
 const MAPS_SINCE: (u32, u32) = (6, 6);
 /// Sysctls of Linux 6.15 and later: if a request takes longer than this number of seconds, the kernel ends the whole
 /// mount. 0 means no limit.
@@ -10,16 +10,11 @@ const REQUEST_TIMEOUTS: [&str; 2] = ["default_request_timeout", "max_request_tim
 /// The sandbox gVisor imitates Linux. Its `/proc/version` always contains this made-up time of a build.
 const GVISOR_BUILD: &str = "#1 SMP Sun Jan 10 15:06:54 PST 2016";
 
-/// Why no mount may be tried on this kernel. `None`: nothing is known against it.
+/// Why no mount may be tried on this kernel.
 ///
-/// The only known obstacle is gVisor, which lacks parts of FUSE. A mount would learn that from the FUSE handshake, but
-/// under gVisor it would hang before it gets that far:
-///
-/// 1. The mount calls `mount(2)`. From then until the handshake, gVisor blocks each process that reads the table of
-///    mounts.
-/// 2. The mount reads that table before the handshake, and so is blocked itself.
-///
-/// So gVisor must be recognized before `mount(2)`.
+/// The only known obstacle is gVisor, which lacks parts of FUSE. The FUSE handshake would show that, but the mount
+/// would hang before it: from `mount(2)` until the handshake, gVisor blocks each process that reads the table of
+/// mounts, as the mount does.
 pub(crate) fn obstacle() -> Option<String> {
     let is_gvisor = fs::read_to_string("/proc/version").ok()?.contains(GVISOR_BUILD);
     is_gvisor.then(|| "the sandbox gVisor lacks parts of FUSE that keelfs needs; mount outside the sandbox".into())
@@ -35,7 +30,7 @@ pub fn warnings() -> Vec<String> {
     warnings
 }
 
-/// The warning for a kernel release, such as `6.1.0-18-amd64`, that is older than [`MAPS_SINCE`].
+/// A release looks like `6.1.0-18-amd64`.
 fn old_kernel(release: &str) -> Option<String> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
     let major = numbers.next()?.ok()?;
@@ -48,7 +43,7 @@ fn old_kernel(release: &str) -> Option<String> {
     })
 }
 
-/// A warning for each of [`REQUEST_TIMEOUTS`] that is set. `seconds` returns the value of the sysctl with a given name.
+/// `seconds` returns the value of the sysctl with a given name.
 fn request_timeouts(seconds: impl Fn(&str) -> Option<u64>) -> impl Iterator<Item = String> {
     REQUEST_TIMEOUTS.into_iter().filter_map(move |name| {
         let seconds = seconds(name).filter(|seconds| *seconds > 0)?;

@@ -6,11 +6,10 @@ use std::io::{Error, Result};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 
-/// The mount namespace in which to mount. Drop it as soon as the mount is made: its open file keeps the namespace, with
-/// all its mounts, alive.
+/// Drop this as soon as the mount is made: its open file keeps the namespace, with all its mounts, alive.
 #[derive(Debug, Default)]
 pub struct Namespace {
-    /// The open file of the other namespace. `None`: use the namespace of this process.
+    /// `None`: use the namespace of this process.
     other: Option<File>,
 }
 
@@ -31,8 +30,6 @@ impl Namespace {
         self.other.is_none()
     }
 
-    /// Run `work` in the namespace. If that is not the namespace of this process, a new thread enters it and runs
-    /// `work`.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T> {
         let Some(other) = &self.other else { return Ok(work()) };
         let enter_and_work = || {
@@ -44,10 +41,8 @@ impl Namespace {
     }
 }
 
-/// Move the current thread into a mount namespace, for the rest of its life.
 fn enter(namespace: &File) -> Result<()> {
-    // A thread may enter another mount namespace only if it does not share its working directory with other threads. So
-    // first give this thread a working directory of its own.
+    // A thread may enter another mount namespace only if it does not share its working directory with other threads.
     // SAFETY: this affects only the current thread, which ends after its work in the namespace.
     let result = unsafe { libc::unshare(libc::CLONE_FS) };
     if result != 0 {

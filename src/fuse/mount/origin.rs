@@ -8,24 +8,22 @@ use keelfs_proxy::ClusterClient;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// The cluster and the directory that a mount shows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Origin {
     pub cluster: u128,
     pub nodes: Vec<SocketAddr>,
     /// The path of the mount's root from the root of the whole tree, even if the certificate of the mount is scoped.
     pub directory: Vec<u8>,
-    /// The major and minor device number of the mount. A file system on top of the mount, such as an overlay, may pass
-    /// the attribute through. Its files have another device number, by which a reader of the attribute notices that.
+    /// A file system on top of the mount, such as an overlay, may pass the attribute through. A reader notices that,
+    /// because the files there have another device number than this one.
     pub device: Option<(u32, u32)>,
 }
 
 impl Origin {
     /// Each file of a mount has the origin in this attribute, as JSON.
     ///
-    /// The name begins with `system.`, because the kernel checks no permissions for such attributes
-    /// (`xattr_permission`). A check would make it ask for the file's mode, which needs the cluster. As it is, the
-    /// attribute can be read even while the cluster has no majority.
+    /// The kernel checks no permissions for `system.` attributes (`xattr_permission`). So it need not ask for the
+    /// file's mode, and the attribute can be read even while the cluster has no majority.
     pub const ATTRIBUTE: &str = "system.keelfs.origin";
 
     /// `root` is the path of the mount's root as the client sees it: from the directory of its certificate, if that is

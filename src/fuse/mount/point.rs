@@ -11,14 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// How long an existing mount may take to respond.
 const PROBE_TIME: Duration = Duration::from_secs(5);
-/// Mounts can be stacked on one path. At most this many dead ones are removed from it. If yet another one is left, the
-/// final check of [`prepare_point`], that the path is a directory, fails on it.
+/// Mounts can be stacked on one path. If more dead ones are there, the final check of [`prepare_point`] fails.
 const DEAD_MOUNTS_MAX: usize = 16;
 
-/// The path as it is in the kernel's table: absolute, and without symbolic links. A dead mount fails every access, so
-/// then only its parent is resolved, and its last name is appended.
+/// The path as it is in the kernel's table. A dead mount fails every access, so then only its parent is resolved.
 pub fn canonical(path: &Path) -> Result<PathBuf, MountError> {
     let error = match path.canonicalize() {
         Ok(canonical) => return Ok(canonical),
@@ -76,8 +73,7 @@ fn check_is_directory(path: &Path) -> Result<(), MountError> {
     }
 }
 
-/// Check that the mount at this path responds. This uses a thread of its own, because a broken file system may block
-/// the thread for ever.
+/// This uses a thread of its own, because a broken file system may block the thread for ever.
 fn probe(path: &Path) -> Result<(), Error> {
     let path = path.to_owned();
     let (sender, receiver) = mpsc::sync_channel(1);

@@ -1,11 +1,11 @@
 //! The directory of the tree that is the root of a mount.
 //!
-//! A mount of a subdirectory, such as `/app`, *follows* that path: it shows whichever directory is there. A restore, or
-//! `rm -r` and `mkdir`, put another directory at the path, and the mount would otherwise show the deleted one for ever.
-//! While nothing is at the path, the mount keeps the directory that it has.
+//! A mount of a subdirectory, such as `/app`, *follows* that path: it shows whichever directory is there. After a
+//! restore, or `rm -r` and `mkdir`, it would otherwise show the deleted one for ever. While nothing is at the path, the
+//! mount keeps the directory that it has.
 //!
-//! To notice such a change, the mount lets the kernel cache no attributes of its root. So the kernel asks for them
-//! whenever a program uses a path in the mount, and the mount then looks up `/app` again.
+//! To notice such a change, the mount lets the kernel cache no attributes of its root. Each request for them looks up
+//! `/app` again.
 
 use keelfs_fs::{Ino, Name};
 use parking_lot::Mutex;
@@ -15,14 +15,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Root {
     /// The path that the mount follows. Empty: the root is always the same directory.
     pub path: Vec<Name>,
-    /// The directory that is the root now.
     ino: AtomicU64,
     /// The directory that was the root before. The reply to a request in flight may still have its attributes, which
     /// the kernel would take for those of the root.
     former: AtomicU64,
-    /// For each open handle of the root, the directory that was the root at its open. The mount counts the opens of
-    /// each inode, so a close must be counted for that same directory. The kernel's request does not tell which one it
-    /// was, because the kernel names the root by one fixed number.
+    /// For each open handle of the root, the directory that was the root at its open. The close must be counted for
+    /// that directory, but the kernel names every root by one fixed number.
     opened: Mutex<HashMap<u64, Ino>>,
 }
 
@@ -35,7 +33,7 @@ impl Root {
         Ino(self.ino.load(Ordering::SeqCst))
     }
 
-    /// Make this directory the root. Returns whether it is another directory than before.
+    /// Returns whether the root has changed.
     pub fn set(&self, ino: Ino) -> bool {
         let before = self.ino();
         if before != ino {
@@ -46,18 +44,16 @@ impl Root {
     }
 
     /// Whether this is the present or former root of a mount that follows a path. The kernel must not cache the
-    /// attributes of either as those of the root, or it would stop asking, and the mount would not check the path.
+    /// attributes of either.
     pub fn is_followed(&self, ino: Ino) -> bool {
         !self.path.is_empty() && (ino == self.ino() || ino.0 == self.former.load(Ordering::SeqCst))
     }
 
-    /// The kernel has opened the root with this handle, while `ino` was the root.
     pub(crate) fn note_open(&self, handle: u64, ino: Ino) {
         self.opened.lock().insert(handle, ino);
     }
 
-    /// The kernel closes a handle. If it is a handle of the root, forget it, and return the directory that it has
-    /// opened.
+    /// If this is a handle of the root, forget it, and return the directory that it has opened.
     pub fn closed(&self, handle: u64) -> Option<Ino> {
         self.opened.lock().remove(&handle)
     }
@@ -72,8 +68,7 @@ pub fn names(path: &[u8]) -> Vec<Name> {
             Err(_) if part == b".." => {
                 names.pop();
             }
-            // `.`, or the empty part that a slash at either end or a double slash leaves. A name that is too long or
-            // contains a zero byte is skipped too.
+            // `.`, an empty part, or a name that is too long or contains a zero byte.
             Err(_) => {}
         }
     }

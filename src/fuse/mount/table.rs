@@ -10,13 +10,11 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-/// The file system type of keelfs mounts.
 pub const FILE_SYSTEM_TYPE: &str = "fuse.keelfs";
 /// The table lists only options that the kernel knows, so it cannot show `write-behind`. A mount with write-behind
 /// therefore sets this option of the kernel as a mark. It has no other effect, because no read is that large.
 pub(super) const WRITE_BEHIND_MARK: &str = "max_read=2147483647";
 
-/// One line of the table.
 #[derive(Clone, Debug)]
 pub struct MountInfo {
     pub id: u32,
@@ -36,7 +34,7 @@ pub struct MountInfo {
     pub fs_type: String,
     /// What is mounted, such as `keel1,keel2:/` for a line of fstab.
     pub source: String,
-    /// The options of the file system, separated by commas: `rw,user_id=0,allow_other`.
+    /// Separated by commas: `rw,user_id=0,allow_other`.
     fs_options: String,
 }
 
@@ -95,7 +93,7 @@ impl MountInfo {
 /// A mount as `mount(8)` lists it, without its relations to other mounts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountEntry {
-    /// The device number of the mounted file system, as `major:minor`.
+    /// As `major:minor`.
     pub device: String,
     pub path: PathBuf,
     pub fs_type: String,
@@ -109,12 +107,10 @@ impl MountEntry {
         self.fs_type == FILE_SYSTEM_TYPE
     }
 
-    /// The major and minor device number.
     pub fn device_numbers(&self) -> Option<(u32, u32)> {
         parse_device(&self.device)
     }
 
-    /// The mount point of an automounter, at which the real mount appears on first access.
     fn is_automount_point(&self) -> bool {
         self.fs_type == "autofs"
     }
@@ -136,21 +132,16 @@ impl From<MountInfo> for MountEntry {
     }
 }
 
-/// Parse `major:minor`.
 pub fn parse_device(text: &str) -> Option<(u32, u32)> {
     let (major, minor) = text.split_once(':')?;
     major.parse().ok().zip(minor.parse().ok())
 }
 
-/// The places in the file system with this device on which something else is mounted, in the namespace of the process
-/// with this directory in `/proc`.
+/// The places in the file system with this device on which something else is mounted, as this `process` sees them. Each
+/// is a path from the root of that file system: if it is mounted at `/srv`, a mount at `/srv/a/b` gives `/a/b`.
 ///
-/// Each is a path from the root of that file system. For example, if the file system is mounted at `/srv`, a mount at
-/// `/srv/a/b` gives `/a/b`.
-///
-/// After `chroot`, the table may list a mount without its parent, the mount that contains its mount point. It is then
-/// unknown whether the mount point is in the file system with this device. The result includes the mount point to be
-/// safe, but only as its last name: `b`. If `device` is `None` because it is unknown, the result has only such names.
+/// After `chroot`, the table may list a mount without its parent. To be safe, the result includes that mount point, but
+/// only as its last name: `b`. If `device` is unknown, the result has only such names.
 pub fn mount_points_in(device: Option<(u32, u32)>, process: &Path) -> Vec<PathBuf> {
     let mounts: HashMap<u32, MountInfo> =
         MountInfo::all_of(process).into_iter().map(|mount| (mount.id, mount)).collect();
@@ -169,7 +160,7 @@ pub fn mount_points_in(device: Option<(u32, u32)>, process: &Path) -> Vec<PathBu
 pub fn all_mount_points_in(device: Option<(u32, u32)>) -> Vec<PathBuf> {
     let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
     let processes = entries.filter_map(Result::ok).map(|entry| entry.path());
-    // The link `ns/mnt` names a process's namespace. Entries of `/proc` that are no processes lack it, and drop out.
+    // Entries of `/proc` that are no processes lack this link.
     let with_namespace = |process: PathBuf| Some((process.join("ns/mnt").read_link().ok()?, process));
     let one_per_namespace: HashMap<PathBuf, PathBuf> = processes.filter_map(with_namespace).collect();
     one_per_namespace.values().flat_map(|process| mount_points_in(device, process)).collect()
@@ -200,7 +191,6 @@ pub fn mounts() -> Vec<MountEntry> {
     mounts_of(Path::new("/proc/thread-self"))
 }
 
-/// As [`mounts`], for the process with this directory in `/proc`.
 pub fn mounts_of(process: &Path) -> Vec<MountEntry> {
     MountInfo::all_of(process).into_iter().map(MountEntry::from).collect()
 }

@@ -1,8 +1,5 @@
-//! The context of one request of the kernel: the caller, the deadline, and the calls to the *proxy*, the mount's client
-//! of the cluster.
-//!
-//! Each request gets a [`Call`], and the other files of this folder add the operations as its methods. The methods here
-//! send their queries and commands, and turn the proxy's failures into error numbers.
+//! The context of one request of the kernel, and its calls to the proxy. The other files of this folder add the
+//! operations as methods of [`Call`].
 
 use crate::abi::errno::{CallKind, of_failure};
 use crate::files::handles::Handles;
@@ -16,13 +13,11 @@ use keelfs_proxy::{Failure, Freshness, Proxy};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// One request of the kernel: who has sent it, and until when it may wait for the cluster.
 #[derive(Clone)]
 pub struct Call {
     pub mounted: Arc<Mounted>,
     pub credentials: Credentials,
-    /// The thread id of the caller. [`UNKNOWN_THREAD`](crate::callers::UNKNOWN_THREAD): the caller is in a pid
-    /// namespace that this process cannot see.
+    /// [`UNKNOWN_THREAD`](crate::callers::UNKNOWN_THREAD): the caller is in another pid namespace.
     pub tid: u32,
     pub arrived: Instant,
     pub deadline: Instant,
@@ -36,8 +31,6 @@ pub(in crate::operations) enum Through {
 }
 
 impl Call {
-    /// The inode for a number that the kernel has sent. The two numbers are usually equal; [`Mounted::ino`] has the
-    /// exceptions.
     pub fn ino(&self, number: INodeNo) -> Ino {
         self.mounted.ino(number)
     }
@@ -52,12 +45,10 @@ impl Call {
         }
 
         let path = || root.path.iter().map(|name| format!("/{}", name.as_bytes().escape_ascii())).collect::<String>();
-        // Follow the path of the mounted directory, from the root of the whole tree.
         let mut directory = Ino::ROOT;
         for name in &root.path {
             match self.ask(ask::lookup(directory, name.clone())).await {
                 Ok(found) if found.kind == FileKind::Directory => directory = found.ino,
-                // No directory is at the path any more, so the mount goes on showing the directory that was there last.
                 Ok(_) | Err(Errno::ENOENT | Errno::ESTALE) => {
                     let message = format!(
                         "the mounted directory {} was moved or deleted; if it is created again, the mount shows the new one",
@@ -93,8 +84,7 @@ impl Call {
         self.mounted.kernel.inodes()
     }
 
-    /// Submit a command without a body, unless the caller is *fenced*: it has lost a lock or changes, and so may change
-    /// nothing. Unlike [`Call::submit`], this returns the failure itself, for operations that handle some refusals.
+    /// Unlike [`Call::submit`], this returns the failure itself, for operations that handle some refusals.
     pub async fn try_submit(&self, command: Command) -> Result<Reply, Failure> {
         self.submit_unless_fenced(Through::NoHandle, command, Bytes::new()).await
     }
@@ -113,10 +103,8 @@ impl Call {
         typed(self.query(ask.query).await?)
     }
 
-    /// As [`Call::ask`], with an untyped answer.
-    ///
-    /// The inode numbers in the query and in the answer are those that the kernel knows. For `.snapshots` and all that
-    /// is in it, these are made-up [aliases](crate::files::alias), which must be translated to the cluster's numbers.
+    /// As [`Call::ask`], with an untyped answer. The inode numbers in both are those that the kernel knows, and so may
+    /// be aliases.
     pub async fn query(&self, query: Query) -> Result<Answer, Errno> {
         match query.inode().and_then(|ino| self.handles().alias(ino)) {
             Some(alias) => Box::pin(self.query_alias(alias, query)).await,
@@ -133,8 +121,7 @@ impl Call {
         }
     }
 
-    /// The answer, if this mount has it in memory and may use it. With `Freshness::Confirmed` it never may, because a
-    /// majority must confirm each answer.
+    /// The answer, if this mount has it in memory and may use it.
     pub fn cached(&self, query: &Query) -> Option<Result<Answer, Errno>> {
         let answer = self.proxy().cached(query).filter(|_| self.mounted.options.freshness != Freshness::Confirmed)?;
         Some(answer.map_err(|refusal| of_failure(&refusal.into(), CallKind::Query)))
@@ -159,8 +146,6 @@ impl Call {
         self.ask(ask::attributes(ino)).await
     }
 
-    /// Record that the caller gets an error because it has lost a lock or changes, so that the mount can report its
-    /// process.
     pub fn note_harm(&self, harm: Harm) {
         self.mounted.fencing.note_harm(self.tid, harm);
     }
@@ -170,9 +155,8 @@ impl Call {
     }
 }
 
-/// Extract the value that the caller expects from the answer to a query, or from the reply to a command. This fails
-/// only if the result has another type. The error number for that failure does not depend on the [`CallKind`], so
-/// `Query` serves for commands too.
+/// Fails only if the result has another type. That error does not depend on the [`CallKind`], so `Query` serves for
+/// commands too.
 pub fn typed<R, T: Within<R>>(result: R) -> Result<T, Errno> {
     ask::typed(result).map_err(|failure| of_failure(&failure, CallKind::Query))
 }

@@ -1,15 +1,11 @@
 //! Directory listings. The kernel asks for the entries after an *offset*, and the mount fetches them in *pages*.
 //!
-//! The cluster gives each entry a *cookie*, a number that orders the entries and does not change when other entries do.
 //! The offsets 1 and 2 stand for `.` and `..`, so the offset of any other entry is its cookie plus two. A listing can
-//! thus resume at any offset, even after a restart of a node.
+//! thus resume at any offset, even after a restart of a node. A page is named by the cookie after which it begins, so
+//! page 0 is the first page.
 //!
-//! A page is named by the cookie after which it begins. So a variable `page` of the type `u64` is such a cookie: page 0
-//! is the first page, and if its last entry has the cookie 256, then page 256 is the next one.
-//!
-//! The kernel takes a listing in many replies, most of which end within a page. So each open directory has a *cursor*,
-//! which remembers the page with which the last reply began. The next reply continues from the cached pages, instead of
-//! fetching their entries again. After each reply, the mount reads one more page ahead.
+//! Most replies end within a page. So each open directory has a *cursor*, by which the next reply continues from the
+//! cached pages. After each reply, the mount reads one more page ahead.
 //!
 //! As POSIX allows, a listing may contain or miss entries that are added or removed while it runs. But it ends at the
 //! last entry that existed when it began. Otherwise a program that renames each listed entry would never finish,
@@ -32,12 +28,10 @@ use tokio::sync::OwnedMutexGuard;
 const OFFSET_DOT: u64 = 1;
 const OFFSET_DOT_DOT: u64 = 2;
 
-/// The reply to a listing request, which is filled entry by entry.
 pub trait Listing {
     fn add(&mut self, offset: u64, name: &[u8], attributes: &Attributes) -> Result<(), ReplyFull>;
 }
 
-/// An entry was not added, because the reply has no room for it.
 pub struct ReplyFull;
 
 impl Listing for ReplyDirectory {
@@ -49,10 +43,8 @@ impl Listing for ReplyDirectory {
 }
 
 impl Call {
-    /// Fill the reply with the entries after `offset`.
     pub async fn list(&self, ino: Ino, handle: u64, offset: u64, listing: &mut impl Listing) -> Result<(), Errno> {
-        // `UNCHECKED` marks a directory that was opened while the cluster had no majority. The kernel then checked the
-        // last known permissions, which may be outdated, so check the current ones now.
+        // The directory was opened during an outage, by the last known permissions.
         if handle & UNCHECKED != 0 {
             Box::pin(self.check_current_access(ino, READ)).await?;
         }
@@ -65,7 +57,6 @@ impl Call {
         self.add_entries(ino, handle, offset, listing).await
     }
 
-    /// Add `.` and `..`, as far as they follow `offset`. `own` are the attributes of the directory `ino`.
     async fn add_dots(
         &self,
         ino: Ino,
@@ -83,8 +74,8 @@ impl Call {
         listing.add(OFFSET_DOT_DOT, b"..", &Attributes { ino: parent.unwrap_or(own.ino), ..*own })
     }
 
-    /// The number of a directory's parent. A directory has only one name, so a cached lookup that finds the directory
-    /// also shows its parent. That saves the query `Parent`, whose answer each change of the parent outdates.
+    /// A directory has only one name, so a cached lookup that finds it also shows its parent. That saves the query
+    /// `Parent`, whose answer each change of the parent outdates.
     async fn parent_number(&self, ino: Ino) -> Option<Ino> {
         if let Some(Location { parent, name }) = self.mounted.files.recent_names().of_directory(ino)
             && let Some(Ok(Answer::Attributes(found))) = self.cached(&Query::Lookup { parent, name })
@@ -95,15 +86,13 @@ impl Call {
         self.ask(ask::parent(ino)).await.ok().map(|parent| parent.ino)
     }
 
-    /// Add the other entries after `offset`, page by page, until the reply is full or the listing complete.
     async fn add_entries(&self, ino: Ino, handle: u64, offset: u64, listing: &mut impl Listing) -> Result<(), Errno> {
         // The cookie of the last entry that the kernel already has.
         let listed = cookie(offset);
         let begins_anew = offset == 0;
         let cursor = self.handles().cursor(handle).filter(|_| !begins_anew);
 
-        // Wait for the read-ahead after the last reply, so that its page is not fetched twice. The guard then passes to
-        // the next read-ahead.
+        // Wait for the read-ahead after the last reply, so that its page is not fetched twice.
         let read_ahead_lock = match &cursor {
             Some(cursor) => cursor.ahead.clone(),
             None => Arc::default(),
@@ -114,25 +103,21 @@ impl Call {
             None => listed,
         };
 
-        // All entries of the listing have cookies below `listing_end`. The first page of a listing fixes it.
+        // All entries of the listing have cookies below `listing_end`.
         let mut listing_end = cursor.map(|cursor| cursor.end);
         let mut last_page = first_page;
         let mut next = Some(first_page);
         while let Some(page) = next {
-            // The kernel does not know that it has the last entry, and asks once more. Save the query if the next entry
-            // could only be beyond the end of the listing.
+            // The kernel does not know that it has the last entry, and asks once more. That needs no query.
             let lowest_next_cookie = || listed.max(page) + 1;
             let is_complete = listing_end.is_some_and(|end| lowest_next_cookie() >= end);
             if is_complete {
                 break;
             }
             let Page { entries, end: current_end } = self.page(ino, page).await?;
-            // A program such as `rm -r` changes the listed entries next. Tell write-behind, which can then ask the
-            // cluster to delegate all these inodes at once.
+            // A program such as `rm -r` changes the listed entries next, so write-behind can borrow them all at once.
             self.proxy().note_listed(ino, &entries);
             let end = *listing_end.get_or_insert(current_end);
-            // The cursor keeps the first page of this reply, because the kernel may pass only a part of the reply to
-            // the program, and then continues from there.
             self.handles().set_cursor(handle, Cursor { page: first_page, end, ahead: read_ahead_lock.clone() });
             last_page = page;
 
@@ -146,16 +131,15 @@ impl Call {
         Ok(())
     }
 
-    /// Read the page that follows `page` into the cache, while the program works on the reply. `guard` is held until
-    /// that read has ended. Nothing is read ahead unless `page` itself is cached. So a mount without a lease, which
-    /// caches nothing, never reads ahead.
+    /// Read the page after `page` into the cache, and hold `guard` until then. A mount without a lease caches nothing,
+    /// and so never reads ahead.
     fn read_ahead(&self, ino: Ino, page: u64, guard: OwnedMutexGuard<()>) {
         if let Some(next) = self.cached_page(ino, page).and_then(|entries| next_page(&entries))
             && self.cached_page(ino, next).is_none()
         {
             let call = self.clone();
             self.mounted.runtime.spawn(async move {
-                // Ignore a failure: the request that needs the page will ask again, and report it.
+                // The request that needs the page will ask again, and report a failure.
                 let _ = call.page(ino, next).await;
                 drop(guard);
             });
@@ -168,8 +152,7 @@ impl Call {
         Some(entries)
     }
 
-    /// A lookup in this directory has missed the cache. After [several misses](crate::files::prefetch), read the next
-    /// page of the listing into the cache, so that it can answer further lookups.
+    /// A lookup in this directory has missed the cache, which may make a [page due](crate::files::prefetch).
     pub async fn prefetch(&self, directory: Ino, lookup: &Query) {
         let Some(after) = self.mounted.files.prefetch().missed(directory, lookup) else { return };
         let answer = self.proxy().prefetch(page_query(directory, after).query, self.deadline).await;
@@ -180,8 +163,7 @@ impl Call {
         }
     }
 
-    /// The page that begins after the cookie `after`. Its `end` is greater than the cookies of all entries that the
-    /// directory has now.
+    /// The `end` of the page is greater than the cookies of all entries that the directory has now.
     async fn page(&self, ino: Ino, after: u64) -> Result<Page, Errno> {
         self.ask(page_query(ino, after)).await
     }
@@ -191,7 +173,7 @@ fn page_query(ino: Ino, after: u64) -> Ask<Page> {
     ask::read_directory(ino, after, PAGE_ENTRIES)
 }
 
-/// The cookie after which the next page begins. `None`: this page is not full, and so is the last one.
+/// `None`: this page is not full, and so is the last one.
 fn next_page(page: &[DirectoryEntry]) -> Option<u64> {
     page.get(PAGE_ENTRIES as usize - 1).map(|last| last.cookie)
 }
@@ -199,9 +181,8 @@ fn next_page(page: &[DirectoryEntry]) -> Option<u64> {
 /// The page with which the next reply begins. The kernel has the entries up to the cookie `listed`, and the last reply
 /// began with `page`.
 ///
-/// Prefers the cached page that contains the next entry. Suppose that the pages 0 and 256 are cached, with 256 entries
-/// each, and that `listed` is 300. This skips page 0, and returns 256. Asking for a page 300 would make the node send
-/// the entries up to 512 again. If the cached pages do not lead that far, a new page begins after `listed`.
+/// This prefers the cached page that contains the next entry, because a new page after `listed` would make the node
+/// send entries again.
 fn page_to_resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec<DirectoryEntry>>) -> u64 {
     while page < listed
         && let Some(entries) = cached(page)
@@ -214,12 +195,10 @@ fn page_to_resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec
     listed
 }
 
-/// The entries of a page whose cookies are below the end of the listing.
 fn entries_before(page: &[DirectoryEntry], listing_end: u64) -> &[DirectoryEntry] {
     &page[..page.partition_point(|entry| entry.cookie < listing_end)]
 }
 
-/// Add the entries of a page after the cookie `listed`, except for devices in snapshots, which are hidden.
 fn add_page(page: &[DirectoryEntry], listed: u64, listing: &mut impl Listing) -> Result<(), ReplyFull> {
     for entry in page.iter().filter(|entry| entry.cookie > listed && !is_hidden(&entry.attributes)) {
         listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes)?;

@@ -1,7 +1,4 @@
-//! Lists the processes that may no longer change files on a mount, so that somebody can restart them.
-//!
-//! When the mount's session ends, as in a long partition, its programs lose their locks, and the changes that
-//! write-behind had queued. The mount then *fences* those programs: it refuses their further changes.
+//! Lists the fenced processes of a mount, so that somebody can restart them.
 
 use crate::callers::process::Process;
 use crate::mounted::Mounted;
@@ -11,14 +8,13 @@ use std::sync::Weak;
 /// A running process whose changes a mount refuses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FencedProcess {
-    /// The id of the process. Callers in a pid namespace that the mount cannot see have no id here, so 0 stands for
-    /// all of them.
+    /// 0 stands for all callers in other pid namespaces.
     pub pid: u32,
     /// The name of the process, and what it has lost.
     pub program: HitProgram,
 }
 
-/// A handle for listing the fenced processes of a mount. The handle does not keep the mount alive.
+/// This handle does not keep the mount alive.
 #[derive(Clone)]
 pub struct Fences(pub(crate) Weak<Mounted>);
 

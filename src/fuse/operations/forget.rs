@@ -1,9 +1,8 @@
 //! Asks the kernel to forget the inodes that it has cached, but that no process uses.
 //!
-//! The cluster keeps an orphan, an inode without a name, as long as the kernel of any mount knows it
-//! ([`handles`](crate::files::handles)). But the kernel keeps cached inodes until it needs the memory. So whenever the
-//! cluster asks whether this mount still uses some orphans, the mount *prunes* them: it sends `FUSE_NOTIFY_PRUNE`
-//! (since Linux 6.18). The kernel keeps the inodes that are in use, and sends `forget` for the others.
+//! The cluster keeps an orphan as long as the kernel of any mount knows it ([`handles`](crate::files::handles)). So
+//! whenever the cluster asks whether this mount still uses some orphans, the mount *prunes* them: it sends
+//! `FUSE_NOTIFY_PRUNE` (since Linux 6.18).
 //!
 //! Each inode that the kernel knows also takes memory of this process. So above a limit, all inodes are pruned.
 
@@ -14,22 +13,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after all inodes were pruned. If too many inodes are really in use, the prune does not help, and each new
-/// inode asks for another one. Without the pause, the mount would then prune all the time.
+/// The pause after all inodes were pruned. If too many inodes are really in use, the mount would otherwise prune all
+/// the time.
 const PRUNE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Which inodes the kernel is asked to forget.
 enum Prune {
-    /// The orphans about which the cluster has asked.
     Orphans(Vec<Ino>),
-    /// All, because the kernel knows too many.
     All,
 }
 
-/// Start the thread that prunes inodes until the mount has `ended`. This needs a thread of its own, because
-/// `prune_orphans` also sends `FUSE_NOTIFY_INVAL_ENTRY`, which may block until the mount has served another request.
-///
-/// `notifier` is fuser's, and sends only that notification. Prunes are sent by the mount's own notifier.
+/// Pruning needs a thread of its own, because `FUSE_NOTIFY_INVAL_ENTRY` may block until the mount has served another
+/// request. fuser's `notifier` sends only that notification.
 pub fn start(
     mounted: Arc<Mounted>,
     notifier: fuser::Notifier,
@@ -60,23 +54,20 @@ fn run(mounted: &Mounted, notifier: &fuser::Notifier, ended: impl Future<Output 
     }
 }
 
-/// Prune the orphans that no process has open. The kernel would keep the open ones anyway.
-///
 /// A prune does not drop a directory in which the kernel still has a cached name, even of a file that does not exist.
-/// So the mount records the names that the kernel looks up in each directory. This function first drops those names,
-/// with `FUSE_NOTIFY_INVAL_ENTRY`. Unlike a prune, that notification can cause a deadlock:
+/// So this first drops those names, with `FUSE_NOTIFY_INVAL_ENTRY`. Unlike a prune, that notification can cause a
+/// deadlock:
 ///
 /// 1. A program holds the kernel's lock of the directory, and waits for a reply of the mount.
 /// 2. The thread that sends the notification waits in the kernel for that lock, where no signal can interrupt it.
 /// 3. The mount is killed before it has replied. Now only the close of the FUSE device can end the program's request,
-///    but the waiting thread keeps the device open. The program and the thread hang for ever.
+///    but the waiting thread keeps the device open.
 ///
 /// Hardly any program uses a removed directory, so the mount accepts the risk there, and only there. That is why the
-/// notification does not replace prunes on kernels before 6.18: it would also hit directories that are in use.
+/// notification does not replace prunes on kernels before 6.18.
 fn prune_orphans(mounted: &Mounted, notifier: &fuser::Notifier, orphans: Vec<Ino>) {
     let unopened = mounted.files.handles().not_open(orphans);
-    // For an orphan that is no directory, `take_names` returns nothing. The kernel may know one directory under several
-    // FUSE node ids, and caches names under each id.
+    // The kernel caches names under each node id of a directory.
     for directory in &unopened {
         for name in mounted.files.handles().take_names(*directory) {
             for node in mounted.kernel.directory_nodes().ids(*directory) {

@@ -29,18 +29,14 @@ use keelfs_proxy::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-/// What must follow a change of attributes, so that a copy-up loses nothing.
 enum Restore {
     Nothing,
-    /// The change drops these capabilities, so they must be set again.
     Capabilities(Bytes),
 }
 
 impl Call {
-    /// Choose the credentials for a write, so that it keeps the setuid and setgid bits only if `keeps_setuid`.
-    ///
-    /// The kernel lets a thread keep the bits if the thread has `CAP_FSETID`. But the state machine sees only the user
-    /// id, and always lets root keep them. So if root must lose the bits, it writes as [`NOBODY`].
+    /// The kernel lets a thread keep the setuid and setgid bits if it has `CAP_FSETID`. But the state machine sees only
+    /// the user id, and always lets root keep them. So if root must lose the bits, it writes as [`NOBODY`].
     pub fn into_writer(mut self, keeps_setuid: bool) -> Call {
         if !keeps_setuid && self.credentials.uid == 0 {
             self.credentials.uid = NOBODY;
@@ -48,16 +44,14 @@ impl Call {
         self
     }
 
-    /// As [`Call::into_writer`], but for root this reads from `/proc` whether the thread may keep the bits. Use it
-    /// where the kernel sends no decision. Also use it where the request may have come through an overlay, because the
-    /// kernel's decision is then about the root who has mounted the overlay.
+    /// As [`Call::into_writer`], with the thread's own rights from `/proc`. Use it where the kernel sends no decision,
+    /// or where the request may have come through an overlay.
     pub fn into_checked_writer(self) -> Call {
         let keeps_setuid = self.credentials.uid != 0 || rights::may_keep_setuid(self.tid, self.credentials);
         self.into_writer(keeps_setuid)
     }
 
-    /// The caller has set this extended attribute. If it has set the capabilities of a file without a name, that may be
-    /// the first step of a copy-up, so record the caller as the setter.
+    /// Setting the capabilities of a file without a name may be the first step of a copy-up.
     pub fn note_xattr_set(&self, ino: Ino, name: &OsStr) {
         if name.as_bytes() == CAPABILITIES && self.handles().is_nameless(ino) {
             self.handles().replace_privilege_setter(ino, Some(self.privilege_setter()));
@@ -76,13 +70,11 @@ impl Call {
         mut changes: AttributeChanges,
         keeps_setuid: bool,
     ) -> Result<Attributes, Errno> {
-        // This guard has nothing to do with privileges. While a truncation extends the file, the kernel discards all
-        // other replies about the inode. While the guard exists, a `stat` sends the size in a notification instead.
         let may_extend = changes.size.is_some_and(|size| size > 0);
         let _resize = if may_extend { Some(self.begin_resize(ino)) } else { None };
         self.check_set_attributes(ino, &changes).await?;
 
-        // The record of the last setter serves only once. If it names the caller, this change is a step of a copy-up.
+        // The record of the last setter serves only once.
         let setter = self.privilege_setter();
         let sets_mode = changes.mode.is_some();
         let is_copy_up = self.handles().replace_privilege_setter(ino, None) == Some(setter);
@@ -95,17 +87,15 @@ impl Call {
             let name = Bytes::from_static(CAPABILITIES);
             call.submit(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;
         }
-        // A new mode may be a step of a copy-up, so record the caller as the setter for the next step.
+        // A new mode may be a step of a copy-up.
         if sets_mode && call.may_have_setter(ino, changed.kind) {
             call.handles().replace_privilege_setter(ino, Some(setter));
         }
         Ok(changed)
     }
 
-    /// Whether a setter may be recorded for this inode.
-    ///
-    /// The setter's next `chown` keeps all privileges, even those that another mount has set in between. So a setter
-    /// is recorded only where no other mount can set any, or where they are harmless.
+    /// The setter's next `chown` keeps all privileges, even those that another mount has set in between. So a setter is
+    /// recorded only where no other mount can set any, or where they are harmless.
     fn may_have_setter(&self, ino: Ino, kind: FileKind) -> bool {
         match kind {
             // No other mount can reach an inode without a name.
@@ -115,8 +105,7 @@ impl Call {
         }
     }
 
-    /// Prepare a step of a copy-up, so that it loses no privileges. A change of the owner would drop the two bits, so
-    /// the present mode is added to the `changes`.
+    /// A change of the owner would drop the two bits, so the present mode is added to the `changes`.
     async fn prepare_copy_up_step(&self, ino: Ino, changes: &mut AttributeChanges) -> Result<Restore, Errno> {
         let sets_owner = changes.uid.is_some() || changes.gid.is_some();
         let drops_capabilities = sets_owner || changes.size.is_some();
@@ -133,7 +122,6 @@ impl Call {
         }
     }
 
-    /// Make sure that the file loses its setuid and setgid bits if the caller appears as root, but may not keep them.
     /// Returns the call with the credentials for the `changes`.
     ///
     /// Before a write that must drop privileges, FUSE sends a request without any changes. Through an overlay, that
@@ -144,7 +132,7 @@ impl Call {
         let truncates = changes.size.is_some();
         let call = if precedes_write || truncates { self.into_checked_writer() } else { self };
 
-        // A request without changes drops nothing by itself, so that takes a separate command.
+        // A request without changes drops nothing by itself.
         let must_drop_bits = call.credentials.uid == NOBODY;
         if precedes_write && must_drop_bits {
             call.drop_set_id_bits(ino).await?;
@@ -152,8 +140,8 @@ impl Call {
         Ok(call)
     }
 
-    /// Drop the setuid and setgid bits by allocating one byte: the state machine treats that as a write, but it changes
-    /// no content. Setting the mode instead could undo a concurrent `chmod` by another mount.
+    /// The state machine treats an allocation as a write, but it changes no content. Setting the mode instead could
+    /// undo a concurrent `chmod` by another mount.
     async fn drop_set_id_bits(&self, ino: Ino) -> Result<(), Errno> {
         let file = self.ask_for_change(ask::attributes(ino)).await?;
         if file.kind == FileKind::File && file.mode & (libc::S_ISUID | libc::S_ISGID) != 0 {

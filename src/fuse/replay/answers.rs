@@ -1,15 +1,9 @@
-//! The answers to the FUSE requests of the [replay process](super). That process repeats the changes of other mounts as
-//! system calls, so that the kernel raises inotify events.
+//! The answers to the FUSE requests of the [replay process](super). No answer sends a command, and the mount refuses
+//! the requests that are not answered here.
 //!
-//! The changes have happened already, so no answer sends a command. For example, `unlink` only succeeds, and the kernel
-//! raises `IN_DELETE`. The mount refuses the requests of the process that are not answered here.
-//!
-//! For a call such as `unlink` to succeed, the process is [shown](crate::callers::replay) some names as they were
-//! before the change. A shown name leads to an inode of the tree, or to a *placeholder*, which exists only in the
-//! kernel. No other process sees the shown names, because the kernel caches no names on a mount that replays events.
-//!
-//! The kernel does share attributes among all processes. So an inode of the tree always gets its present attributes,
-//! with the same precautions as in any other reply ([`coherence`](crate::operations::coherence)).
+//! No other process sees the [shown](crate::callers::replay) names, because the kernel caches no names on a mount that
+//! replays events. But the kernel shares attributes among all processes. So an inode of the tree always gets its
+//! present attributes, with the same precautions as in any other reply.
 
 use super::calls::{PROBE, PROBE_ERROR};
 use crate::abi::translate;
@@ -27,8 +21,7 @@ use std::time::{Duration, Instant};
 
 /// All files that the replay process opens get this handle. The mount does not count them as open files.
 pub const HANDLE: u64 = 1 << 62;
-/// How long a request of the replay process may wait for the cluster. The time is short, because the process may hold
-/// the kernel's lock of a directory meanwhile, which blocks other programs.
+/// This is short, because the process may hold the kernel's lock of a directory meanwhile, which blocks other programs.
 const REQUEST_TIME: Duration = Duration::from_secs(2);
 
 /// A request of the replay process.
@@ -43,14 +36,12 @@ impl Replayed {
     }
 
     pub async fn lookup(self, parent: Ino, name: &OsStr) -> Result<Option<Entry>, Errno> {
-        // Before each call, the process looks up this special name, to make sure that it is talking to this mount.
         if name == PROBE {
             return Err(Errno::from_i32(PROBE_ERROR));
         }
         match self.call.mounted.replay.shown(parent, &translate::name(name)?) {
             Some(Shown::Inode(ino)) => self.entry(ino).await.map(Some),
             Some(Shown::Missing) => Err(Errno::ENOENT),
-            // The name is none of the shown names, so it is looked up in the present tree, as for any other process.
             None => self.call.lookup(parent, name).await,
         }
     }
@@ -61,8 +52,6 @@ impl Replayed {
         self.entry(self.call.mounted.replay.new_placeholder(kind)).await
     }
 
-    /// Let the process create, remove or rename a name, if it is one of the shown names.
-    ///
     /// After a success, the kernel unlinks or moves the name's inode in its own cache. For a shown name, the mount has
     /// chosen an inode for which that is harmless. Any other name leads to an inode that programs may be using.
     pub fn permit_name_change(&self, parent: Ino, name: &OsStr) -> Result<(), Errno> {
@@ -75,36 +64,30 @@ impl Replayed {
         self.permit_name_change(mounted.ino(parent), name)?;
         self.permit_name_change(mounted.ino(new_parent), new_name)?;
 
-        // After this reply, the kernel moves the inode in its cache. The mount records under which parent the kernel
-        // has each directory, so update that record. For a file, there is none.
+        // After this reply, the kernel moves the inode in its cache.
         if let Some(Shown::Inode(moved)) = mounted.replay.shown(mounted.ino(parent), &translate::name(name)?) {
             mounted.kernel.directory_nodes().note_rename(moved, parent, new_parent);
         }
         Ok(())
     }
 
-    /// `getattr`. `number` is the kernel's id of the inode.
     pub async fn get_attributes(self, number: INodeNo) -> Result<Reported, Errno> {
-        // If a subdirectory is mounted, this looks up the mount's root again: another directory may be at its path now.
         let ino = self.call.current_ino(number).await?;
         let found = self.call.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
         Ok(Reported { attributes: with_a_link(found), caller: self.call.caller() })
     }
 
-    /// `setattr`: change nothing, and reply with the present attributes.
+    /// Change nothing, and reply with the present attributes.
     pub async fn set_attributes(self, ino: Ino) -> Result<Attributes, Errno> {
         let found = self.call.prepare_reply(self.attributes(ino).await?, Purpose::Unknown).await;
 
-        // The reply to `setattr` is *unconditional*: the kernel accepts it even after a newer reply. If the file grew
-        // meanwhile, this reply would bring the old size back. So replies with a larger size wait until the system call
-        // of the replay process has returned, for `LATE_TIME` at most.
+        // The reply is unconditional, so replies with a larger size wait until the system call has returned.
         self.call.mounted.replay.set_setattr_inode(ino);
         let replied = self.call.before_unconditional_reply(found, LATE_TIME).await;
         Ok(with_a_link(replied))
     }
 
-    /// Read an extended attribute. The kernel caches an ACL for all processes, so the answer must be the real one.
-    /// Placeholders and deleted inodes have no extended attributes.
+    /// The kernel caches an ACL for all processes, so the answer must be the real one.
     pub async fn xattr(self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
         if placeholder_kind(ino).is_some() {
             return Err(Errno::NO_XATTR);
@@ -115,7 +98,6 @@ impl Replayed {
         }
     }
 
-    /// The answer to a lookup or a creation that leads to this inode.
     async fn entry(&self, ino: Ino) -> Result<Entry, Errno> {
         let entry = self.call.entry(self.attributes(ino).await?).await?;
         Ok(Entry { attributes: with_a_link(entry.attributes), ..entry })
@@ -126,7 +108,7 @@ impl Replayed {
             return Ok(self.placeholder_attributes(ino, kind));
         }
         match self.call.attributes(ino).await {
-            // The cluster has deleted the inode, but programs may still watch it. Use its last known attributes.
+            // The cluster has deleted the inode, but programs may still watch it.
             Err(Errno::ESTALE) => self.call.inodes().with(ino, |inode| inode.newest).ok_or(Errno::ESTALE),
             found => found,
         }
@@ -155,9 +137,8 @@ impl Replayed {
     }
 }
 
-/// These attributes with a link count of at least 1. If the kernel saw the count 0, it would end the watches of the
-/// inode before the inode's removal is replayed. The false count does not last: the mount lets the kernel cache the
-/// attributes in a reply only if they equal the real ones, so the next `stat` asks the mount again.
+/// If the kernel saw the link count 0, it would end the watches of the inode before its removal is replayed. The false
+/// count does not last, because the kernel may cache attributes only if they equal the real ones.
 fn with_a_link(attributes: Attributes) -> Attributes {
     Attributes { nlink: attributes.nlink.max(1), ..attributes }
 }

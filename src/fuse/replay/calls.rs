@@ -1,14 +1,12 @@
-//! The code of the [replay process](super), a child of the mount. For each change of another mount, the mount sends it
-//! a system call that repeats the change. The process executes the call on the mount, and so the kernel raises inotify
-//! events.
+//! The code of the [replay process](super).
 //!
-//! The calls need a separate process, which does not have the FUSE device open. If a thread of the mount made the
-//! calls, and the mount was killed during one, the mount could never exit: the thread would wait for its reply until
-//! the device is closed, and the device would stay open until the thread has ended.
+//! The calls need a separate process, which does not have the FUSE device open. If the mount was killed during a call
+//! of one of its own threads, it could never exit: the thread would wait until the device is closed, and the device
+//! would stay open until the thread has ended.
 //!
-//! The mount answers the calls without changing anything. On any other file system, a call would make a real change. So
-//! the path of a call may not leave the mount, and before each call, a *probe* checks that the mount is still there.
-//! The probe looks up a special name, which only the mount that has started the process answers with [`PROBE_ERROR`].
+//! On any other file system, a call would make a real change. So the path of a call may not leave the mount, and before
+//! each call, a *probe* checks that the mount is still there. The probe looks up [`PROBE`], which only the mount that
+//! has started the process answers with [`PROBE_ERROR`].
 //!
 //! The process keeps nothing open between calls, because that would prevent an unmount.
 
@@ -23,12 +21,11 @@ use std::io::{BufRead, Write, stdin, stdout};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
-/// The name that the probe looks up.
 pub const PROBE: &str = ".keelfs-replay";
-/// The mount's answer to the probe of its replay process. No other lookup fails with this error.
+/// No other lookup fails with this error.
 pub const PROBE_ERROR: i32 = libc::EDOM;
 /// The result of a call whose probe has failed. Either the mount is no longer at the mount point, or the kernel's
-/// requests do not show it the id of this process, by which it recognizes the probe.
+/// requests do not show it the id of this process.
 pub const NOT_THE_MOUNT: i32 = libc::ENODEV;
 
 const WITHIN_THE_MOUNT: ResolveFlags =
@@ -36,7 +33,7 @@ const WITHIN_THE_MOUNT: ResolveFlags =
 /// The flags to find an inode without opening it, which raises no event.
 const ONLY_PATH: OFlags = OFlags::PATH.union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
 
-/// A name in a directory. The path of the directory is relative to the root of the mount, such as `./d`.
+/// The path of the directory is relative to the root of the mount, such as `./d`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct At {
     pub directory: Vec<u8>,
@@ -91,8 +88,7 @@ pub fn replay_orders(mount_point: &Path) -> std::io::Result<()> {
 fn execute(mount_point: &Path, call: &Syscall) -> Result<()> {
     let root = open(mount_point, ONLY_PATH, Mode::empty()).or(Err(Errno::from_raw_os_error(NOT_THE_MOUNT)))?;
     match execute_in(&root, call) {
-        // The kernel refuses the call on a read-only mount. But with the option `notify`, keelfs marks only the mount
-        // as read-only, and not the file system behind it. So a writable copy of the mount accepts the call.
+        // With the option `notify`, only the mount is read-only, and not the file system behind it.
         Err(Errno::ROFS) => {
             let writable = writable_copy(&root).or(Err(Errno::ROFS))?;
             execute_in(&writable, call)
@@ -101,12 +97,10 @@ fn execute(mount_point: &Path, call: &Syscall) -> Result<()> {
     }
 }
 
-/// Open a path that may not leave the mount with this `root`.
 fn open_within(root: &OwnedFd, path: &[u8], flags: OFlags) -> Result<OwnedFd> {
     openat2(root, path, flags, Mode::empty(), WITHIN_THE_MOUNT)
 }
 
-/// Succeeds only if `root` belongs to the mount that has started this process.
 fn probe(root: &OwnedFd) -> Result<()> {
     match open_within(root, PROBE.as_bytes(), ONLY_PATH) {
         Err(error) if error.raw_os_error() == PROBE_ERROR => Ok(()),
@@ -117,7 +111,6 @@ fn probe(root: &OwnedFd) -> Result<()> {
     }
 }
 
-/// Make the probe, and then execute the call in the mount with this `root`.
 fn execute_in(root: &OwnedFd, call: &Syscall) -> Result<()> {
     probe(root)?;
 
@@ -142,7 +135,7 @@ fn execute_in(root: &OwnedFd, call: &Syscall) -> Result<()> {
     }
 }
 
-/// A writable copy of a read-only mount. Only this process has the copy.
+/// Only this process has the copy.
 fn writable_copy(root: &OwnedFd) -> Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
     let copy = open_tree(root, "", flags)?;

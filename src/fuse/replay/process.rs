@@ -1,7 +1,4 @@
 //! The mount's side of the [replay process](super): it starts the process, sends it calls, and stops it.
-//!
-//! The replay process is a child that repeats the changes of other mounts as system calls on this mount, so that the
-//! kernel raises inotify events. The mount sends it each call as a line of JSON, and gets a line with the result.
 
 use super::calls::Syscall;
 use crate::mounted::Mounted;
@@ -17,17 +14,16 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-/// How long one system call may take. The FUSE requests that the call causes may have to wait for an election.
+/// The FUSE requests that a call causes may have to wait for an election.
 const CALL_TIME: Duration = Duration::from_secs(20);
 
-/// The result of a system call of the replay process.
 pub enum CallResult {
     Succeeded,
-    /// The call has failed with this error number.
+    /// With the error number.
     Failed(i32),
 }
 
-/// A running replay process. It ends when its input is closed, and so also when the mount's process is killed.
+/// The process ends when its input is closed, and so also when the mount's process is killed.
 pub struct ReplayProcess {
     mounted: Arc<Mounted>,
     child: Child,
@@ -41,17 +37,16 @@ impl ReplayProcess {
         ours.set_nonblocking(true)?;
         let calls = BufReader::new(UnixStream::from_std(ours)?);
 
-        // Run this same program. `/proc/self/exe` stays valid when an upgrade replaces the program's file.
+        // `/proc/self/exe` stays valid when an upgrade replaces the program's file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("keelfs").arg("replay").arg(mount_point).current_dir("/").stderr(Stdio::null());
         let child = command.stdin(OwnedFd::from(theirs.try_clone()?)).stdout(OwnedFd::from(theirs)).spawn()?;
 
-        // The mount recognizes the requests of the process by its id.
         mounted.replay.register_process(child.id());
         Ok(ReplayProcess { mounted, child, calls })
     }
 
-    /// Have the process execute a call. Fails if the process has ended, or hangs.
+    /// Fails if the process has ended, or hangs.
     pub async fn execute(&mut self, call: &Syscall) -> Result<CallResult> {
         let order = serde_json::to_string(call)? + "\n";
         self.calls.write_all(order.as_bytes()).await?;
@@ -69,12 +64,7 @@ impl ReplayProcess {
         }
     }
 
-    /// Release the replies that had to wait until the last call has returned.
-    ///
-    /// A call that sets a file's times causes a `setattr` request, whose reply includes the file's size. That reply is
-    /// *unconditional*: the kernel applies it even if it has applied a newer reply since. A file that has grown
-    /// meanwhile would get its old size back. So the mount holds back all replies with a larger size until the call has
-    /// returned, which shows that the kernel has applied the `setattr` reply.
+    /// The return of the call shows that the kernel has processed the unconditional reply to its `setattr`.
     fn release_held_replies(&self) {
         if let Some(ino) = self.mounted.replay.take_setattr_inode() {
             self.mounted.kernel.inodes().with(ino, |inode| inode.end_unconditional(self.child.id()));
@@ -87,12 +77,11 @@ impl ReplayProcess {
     }
 }
 
-/// The mount must recognize the id of the process until the process can send no more requests, but not after another
-/// process could have got that id. So the id is cleared after the exit, and before the process is reaped.
+/// The mount must recognize the id of the process until it can send no more requests, but not after another process
+/// could have got that id. So the id is cleared between the exit and the reaping.
 fn kill_and_reap(mounted: &Mounted, mut child: Child) {
     let _ = child.kill();
     let pid = Pid::from_child(&child);
-    // With `NOWAIT`, this waits for the exit without reaping the process.
     let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT));
     mounted.replay.unregister_process();
     let _ = child.wait();

@@ -26,14 +26,13 @@ use bytes::Bytes;
 use keelfs_fs::{Event, EventKind, Ino, RestoreStep, Site};
 use std::collections::HashMap;
 
-/// The most restores that are remembered. At this limit, all are forgotten. Without the limit, a restore whose last
-/// event was lost would be remembered for ever.
+/// At this limit, all restores are forgotten. A restore whose last event was lost would otherwise be remembered for
+/// ever.
 const RESTORES_MAX: usize = 4096;
 
-/// The restores in progress.
 #[derive(Default)]
 pub struct Restores {
-    /// The phase of each restore, by the path of its target.
+    /// By the path of the restore's target.
     targets: HashMap<Bytes, Phase>,
 }
 
@@ -55,7 +54,7 @@ pub enum Translation {
 
 /// A path that leads to or through a hidden directory.
 struct HiddenPath {
-    /// The part before the hidden directory: the path of the restore's target.
+    /// The part before the hidden directory.
     target: Bytes,
     /// The part after the hidden directory: empty, or beginning with a slash.
     inner_path: Bytes,
@@ -64,7 +63,6 @@ struct HiddenPath {
 /// Where a [`HiddenPath`] ends.
 enum Depth {
     HiddenDirectory,
-    /// At an entry of the hidden directory.
     Entry,
     BelowEntry,
 }
@@ -88,12 +86,10 @@ impl Restores {
         }
     }
 
-    /// Translate an event outside of hidden directories.
     fn translate_visible(&mut self, mut event: Event) -> Event {
         if let EventKind::Rename { from } = &event.kind
             && let Some(source) = split_at_hidden(&from.path)
         {
-            // The hidden directory, or a restored entry in it, gets a visible name.
             // No exchange follows, so the restore need not be remembered.
             self.targets.remove(&source.target);
             event.kind = EventKind::Create;
@@ -106,9 +102,7 @@ impl Restores {
         event
     }
 
-    /// Translate an event of a hidden directory, or of something in it.
     fn translate_hidden(&mut self, event: Event, path: HiddenPath) -> Translation {
-        // A visible entry that is renamed into the hidden directory counts as removed.
         if let EventKind::Rename { from } = &event.kind
             && split_at_hidden(&from.path).is_none()
         {
@@ -119,7 +113,6 @@ impl Restores {
         let HiddenPath { target, inner_path } = path;
         let phase = self.targets.get(&target).copied();
         match (&event.kind, depth, phase) {
-            // A restore begins.
             (EventKind::Create, Depth::HiddenDirectory, _) => {
                 if self.targets.len() >= RESTORES_MAX {
                     self.targets.clear();
@@ -127,20 +120,18 @@ impl Restores {
                 self.targets.insert(target, Phase::Building);
                 Translation::Nothing
             }
-            // The restore ends. After an exchange, watchers have by now seen all old entries removed. Only now may they
-            // get the creations, because a new entry may have an old entry's name.
+            // The restore ends. Only now may watchers get the creations, because a new entry may have an old entry's
+            // name.
             (EventKind::Remove, Depth::HiddenDirectory, _) => match self.targets.remove(&target) {
                 Some(Phase::Exchanged { directory }) => Translation::Entries(event, Site { directory, path: target }),
                 Some(Phase::Building) | None => Translation::Event(event),
             },
-            // After an exchange, the hidden directory has the old entries. Watchers still take them for entries of the
-            // target, so their removal is reported there.
+            // Watchers still take the old entries for entries of the target.
             (EventKind::Remove, Depth::Entry, Some(Phase::Exchanged { directory })) => {
                 let site = Site { directory, path: [target, inner_path].concat().into() };
                 Translation::Event(Event { site, ..event })
             }
-            // Other removals and renames pass unchanged. After an exchange they concern the old inodes, which programs
-            // may still watch.
+            // After an exchange, these concern the old inodes, which programs may still watch.
             (EventKind::Remove | EventKind::Rename { .. }, ..) => Translation::Event(event),
             // All other events are those of building the tree.
             _ => Translation::Nothing,
@@ -148,10 +139,9 @@ impl Restores {
     }
 }
 
-/// Split a path at its first hidden directory. `None`: it has none.
+/// Split a path at its first hidden directory.
 fn split_at_hidden(path: &Bytes) -> Option<HiddenPath> {
     let mut slashes = (0..path.len()).filter(|at| path[*at] == b'/');
-    // `start` is the slash before the hidden directory's name. The search for the next slash continues from there.
     let start = slashes.find(|at| path[at + 1..].starts_with(RestoreStep::HIDDEN.as_bytes()))?;
     let end = slashes.next().unwrap_or(path.len());
     Some(HiddenPath { target: path.slice(..start), inner_path: path.slice(end..) })

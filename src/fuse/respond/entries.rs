@@ -11,10 +11,8 @@ use fuser::{Errno, INodeNo, ReplyEntry};
 use keelfs_fs::{Attributes, FileKind};
 use std::time::Duration;
 
-/// A reply that gives the kernel an inode at a name, as for a lookup or `mkdir`.
 pub struct EntryReply {
     pub reply: ReplyEntry,
-    /// How the request has reached the inode: by a name in some directory, or as `.` or `..`.
     pub route: Route,
 }
 
@@ -26,7 +24,6 @@ impl Respond for EntryReply {
             Ok(entry) => entry,
             Err(errno) => return reply.error(errno),
         };
-        // The reply gives the kernel a reference to the inode, which the kernel later returns with `forget`.
         lookup.sent();
 
         let mut attr = file_attr(&attributes);
@@ -34,32 +31,25 @@ impl Respond for EntryReply {
 
         let name_time = if may_cache_name { mounted.kernel.name_time() } else { Duration::ZERO };
         let send = |attributes_time| reply.entry_with_ttls(&attributes_time, &name_time, &attr, GENERATION);
-        // `query` is the query whose answer had these attributes. The kernel may cache them only while that answer
-        // stays valid in the mount's own cache.
         match query {
             Some(query) => mounted.send_with_cache_time(&query, &Reported { attributes, caller }, send),
-            // An entry without a query has attributes that the kernel may not cache.
             None => send(Duration::ZERO),
         }
     }
 }
 
-/// Choose the number by which the kernel will know the inode.
 fn choose_node_id(mounted: &Mounted, attributes: &Attributes, route: Route, caller: Caller) -> INodeNo {
     if attributes.ino == mounted.root.ino() {
         // A lookup of `..` has found the mounted directory, which the kernel knows by a fixed number.
         INodeNo::ROOT
     } else if attributes.kind == FileKind::Directory {
-        // The kernel allows a directory only one name. So when it finds a directory that another mount has moved, it
-        // must move the directory in its cache too, which can fail. In that case the mount gives the directory a second
-        // number, which the kernel takes for a new directory.
         mounted.kernel.directory_nodes().node_for_reply(attributes.ino, route, caller)
     } else {
         INodeNo(attributes.ino.0)
     }
 }
 
-/// The reply to a lookup. The result `Ok(None)` means that the name does not exist, and that the kernel may cache this.
+/// `Ok(None)` means that the name does not exist, and that the kernel may cache this.
 pub struct LookupReply(pub EntryReply);
 
 impl Respond for LookupReply {
@@ -69,8 +59,7 @@ impl Respond for LookupReply {
         match outcome {
             Ok(Some(entry)) => entry_reply.respond(Ok(entry), mounted),
             Ok(None) => {
-                // An error has no cache time. So the reply is a success with the inode number 0, meaning "no such
-                // name".
+                // An error has no cache time, so the reply is a success without an inode.
                 let name_time = mounted.kernel.name_time();
                 entry_reply.reply.entry_with_ttls(&Duration::ZERO, &name_time, &NO_INODE, GENERATION);
             }

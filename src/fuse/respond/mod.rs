@@ -1,10 +1,7 @@
 //! Turns the result of an operation into a reply to the kernel.
 //!
-//! The FUSE library fuser has one type for each kind of reply, and [`Respond`] is one trait for all of them.
-//!
 //! A reply also tells the kernel what it may cache. [`cache_time`] decides for how long it may keep attributes, and
-//! [`open`] whether an open file uses the page cache. [`entries`] has the replies that give the kernel an inode at a
-//! name, and [`replies`] has all others.
+//! [`open`] whether an open file uses the page cache.
 
 mod cache_time;
 mod entries;

@@ -1,11 +1,8 @@
-//! Decides whether an open file uses the kernel's page cache, or bypasses it with *direct IO*.
+//! Decides whether an open file uses the kernel's page cache, or bypasses it with direct IO.
 //!
-//! Direct IO is the rule: each `read` and `write` then reaches the mount. A read from cached pages is not atomic, as it
-//! may return some pages from before a write and others from after it. There are two exceptions: SQLite's `-shm` file
-//! on old kernels, and read-only opens with the mount option `pages`.
-//!
-//! The reply to an open gives the kernel a *handle*, the number by which later requests name the open file. The mount
-//! keeps a few flags in the highest bits of that number.
+//! Direct IO is the rule, because a read from cached pages is not atomic: it may return some pages from before a write
+//! and others from after it. There are two exceptions: SQLite's `-shm` file on old kernels, and read-only opens with
+//! the mount option `pages`.
 
 use crate::files::handles::OpenGuard;
 use crate::mounted::Mounted;
@@ -13,15 +10,12 @@ use crate::operations::contents::{READS_PAGES, SYNCS};
 use fuser::{FileHandle, FopenFlags};
 use keelfs_fs::Ino;
 
-/// How files are opened, unless they [use the page cache](Mounted::uses_page_cache). The kernel may send their writes
-/// in parallel, because the cluster orders them.
+/// The kernel may send direct writes in parallel, because the cluster orders them.
 const DIRECT_IO: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
 
 impl Mounted {
-    /// The handle and the flags for the reply to a program that opens a file with these `open(2)` flags. `open` counts
-    /// the file as open, and supplies the handle.
+    /// The handle and the flags for the reply to an open with these `open(2)` flags.
     pub(super) fn make_handle(&self, ino: Ino, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
-        // If the flags say that `execve` opens the file, count it as a running program.
         self.files.handles().begin_run(ino, flags);
         let mut handle = open.into_handle().0;
         if flags & libc::O_DSYNC != 0 {
@@ -35,7 +29,6 @@ impl Mounted {
             return (FileHandle(handle), DIRECT_IO);
         }
 
-        // With the option `pages`, read-only handles read from the page cache.
         let keep_cache = self.keep_current_pages(ino);
         match flags & (libc::O_ACCMODE | libc::O_DIRECT) {
             libc::O_RDONLY => (FileHandle(handle | READS_PAGES), keep_cache),
@@ -43,8 +36,6 @@ impl Mounted {
         }
     }
 
-    /// Whether SQLite may be opening its `-shm` file on a kernel before Linux 6.6, where SQLite can map the file only
-    /// if it is open without direct IO.
     fn may_be_sqlite_index_open(&self, ino: Ino, flags: i32) -> bool {
         // An open with one of these flags is not SQLite's, and keeps direct IO: through the page cache, the kernel
         // would split an append.
@@ -52,8 +43,7 @@ impl Mounted {
         has_flags_of_sqlite && self.locks.indexes().needs_page_cache(ino)
     }
 
-    /// The kernel drops a file's cached pages at each open, unless the reply has `FOPEN_KEEP_CACHE`. Returns that flag
-    /// if the file has pages that no change has outdated, and otherwise no flag.
+    /// The kernel drops a file's cached pages at each open, unless the reply has `FOPEN_KEEP_CACHE`.
     fn keep_current_pages(&self, ino: Ino) -> FopenFlags {
         let has_current_pages =
             self.kernel.inodes().with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages());
@@ -61,10 +51,8 @@ impl Mounted {
             return FopenFlags::empty();
         }
 
-        // Tell the overlay that the file has cached pages, by reporting a read of pages that ends at once; the offset
-        // does not matter. The *overlay* keeps `write(2)` and stores through a mapping from undoing each other, but
-        // only in files that it knows to have cached pages. It learns that from reads of pages, and forgets it at the
-        // file's last close. The kernel does not read the kept pages again, so no real read would tell it.
+        // The overlay learns only from page reads that a file has cached pages, and forgets that at the last close. The
+        // kernel does not read the kept pages again, so pretend a read; its offset does not matter.
         let pretended_read = self.files.overlay().page_read_arrived(ino, 0);
         drop(pretended_read);
         FopenFlags::FOPEN_KEEP_CACHE

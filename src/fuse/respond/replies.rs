@@ -1,10 +1,5 @@
-//! The trait [`Respond`], and how each kind of result becomes a reply.
-//!
-//! The FUSE library fuser has one type for each kind of reply, each with its own methods. [`Respond`] covers them all,
-//! so that the same code can run any request and send its result.
-//!
-//! A reply with attributes also says for how long the kernel may cache them. `send_with_cache_time` decides that time,
-//! and records it as a *grant*. The grant tells the mount to invalidate the kernel's copy before the attributes change.
+//! How each kind of result becomes a reply. fuser has one type for each kind of reply. [`Respond`] covers them all, so
+//! that the same code can run any request and send its result.
 
 use crate::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use crate::files::failed_writes::Writer;
@@ -22,7 +17,6 @@ use keelfs_fs::{Attributes, LockHolder, Query, Space};
 use keelfs_proxy::Capacity;
 use std::time::Duration;
 
-/// The unit of `statfs(2)`, in bytes.
 const STATFS_BLOCK_BYTES: u32 = 4096;
 
 /// If the kernel no longer knows the request of a reply, fuser 0.21 logs an error. That is normal after the caller was
@@ -34,7 +28,7 @@ pub fn log_of_killed_caller() -> (&'static str, String) {
 
 /// A reply that is sent once. If it is dropped instead, for example by a panic, fuser replies with `EIO`.
 pub trait Respond: Send + 'static {
-    /// The result of the operation, from which the reply is made.
+    /// The result of the operation.
     type With: Send;
     fn respond(self, outcome: Result<Self::With, Errno>, mounted: &Mounted);
 }
@@ -76,12 +70,11 @@ respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open, t
     reply.opened(handle, reply_flags)
 });
 respond!(ReplyCreate, Created, |reply, mounted, created| {
-    // The reply gives the kernel a reference to the inode, which the kernel later returns with `forget`.
     created.entry.lookup.sent();
     let attributes = created.entry.attributes;
     let (handle, flags) = mounted.make_handle(attributes.ino, flags_of_creating_handle(created.flags), created.open);
     mounted.fencing.note_open(attributes.ino, handle.0, created.entry.caller.tid, created.flags);
-    // The mount has recorded no grant for the new name or its attributes, so the kernel may cache neither.
+    // The new name and its attributes have no grant.
     reply.created(&Duration::ZERO, &file_attr(&attributes), GENERATION, handle, flags)
 });
 respond!(ReplyWrite, u32, |reply, length| reply.written(length));
@@ -95,11 +88,9 @@ respond!(ReplyLock, Option<LockHolder>, |reply, holder| match holder {
 });
 respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| send_statfs(reply, capacity, space));
 
-/// The `open(2)` flags from which the mount makes the handle of a new file. They may differ from the program's flags,
-/// but give the program no further access: the kernel keeps the access mode that the program has asked for.
+/// These flags give the program no further access: the kernel keeps the access mode that the program has asked for.
 fn flags_of_creating_handle(flags: i32) -> i32 {
-    // Under the option `pages`, a read-only handle would use the page cache. The handle that creates a file always
-    // bypasses that cache, so `O_RDWR` stands in for `O_RDONLY`.
+    // The handle that creates a file always bypasses the page cache, even under the option `pages`.
     let access = if flags & libc::O_WRONLY == 0 { libc::O_RDWR } else { libc::O_WRONLY };
     let kept_flags = flags & (libc::O_DSYNC | libc::O_APPEND | libc::O_DIRECT);
     access | kept_flags
@@ -129,8 +120,8 @@ fn send_statfs(reply: ReplyStatfs, capacity: Capacity, space: Space) {
     reply.statfs(total, free, available, inodes, free_inodes, STATFS_BLOCK_BYTES, name_bytes, STATFS_BLOCK_BYTES)
 }
 
-/// The reply to `setattr`, with a cache time of zero. The kernel accepts this kind of reply even if the mount has
-/// invalidated the attributes meanwhile. With a cache time, the kernel would then keep outdated attributes.
+/// The kernel accepts the reply to `setattr` even if the mount has invalidated the attributes meanwhile, so it must
+/// have no cache time.
 pub struct SetattrReply(pub ReplyAttr);
 
 impl Respond for SetattrReply {
@@ -143,8 +134,7 @@ impl Respond for SetattrReply {
     }
 }
 
-/// The reply to a program's write. A failure is recorded, whatever its cause, to recognize the truncation that the
-/// kernel may send next.
+/// A failure is recorded, whatever its cause, to recognize the truncation that the kernel may send next.
 pub struct WriteReply {
     pub reply: ReplyWrite,
     pub writer: Writer,
@@ -160,10 +150,9 @@ impl Respond for WriteReply {
     }
 }
 
-/// The reply to `opendir`. It has no flags, because the kernel caches no listings.
+/// The reply to `opendir` has no flags, because the kernel caches no listings.
 pub struct DirectoryReply {
     pub reply: ReplyOpen,
-    /// The kernel's number of the directory.
     pub node: INodeNo,
 }
 
@@ -173,13 +162,10 @@ impl Respond for DirectoryReply {
         match outcome {
             Ok(opened) => {
                 let mut handle = opened.open.into_handle().0;
-                // While the cluster has no majority, the open may have been allowed by outdated permissions. The bit
-                // `UNCHECKED` in the handle makes the mount check the permissions again before it lists the directory.
                 if opened.is_unchecked {
                     handle |= UNCHECKED;
                 }
-                // A mount of a subdirectory shows whichever directory is at that path. So another directory may become
-                // the mount's root later. Record which one this handle has opened.
+                // Another directory may become the mount's root before the close.
                 if self.node == INodeNo::ROOT {
                     mounted.root.note_open(handle, opened.attributes.ino);
                 }
@@ -190,8 +176,7 @@ impl Respond for DirectoryReply {
     }
 }
 
-/// The reply with the value of an extended attribute, or with the list of names, for a buffer of `size` bytes. If
-/// `size` is 0, the caller asks only for the length.
+/// If `size` is 0, the caller asks only for the length.
 pub struct XattrReply {
     pub reply: ReplyXattr,
     pub size: u32,

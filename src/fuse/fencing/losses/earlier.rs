@@ -1,12 +1,5 @@
-//! Takes over the losses of the *earlier mounts* at this mount's path.
-//!
-//! With write-behind, a change returns while it is still in the mount's queue. The programs with queued changes are the
-//! *writers*. If the queue never reaches the cluster, that is a *loss*, and its writers [must get errors](super), also
-//! from the next mount at the same path.
-//!
-//! A mount that is killed cannot say what it has lost. So each mount keeps its *record* of writers and losses in a
-//! small local file, its [marker](crate::fencing::queue_marker), and reads the markers of the earlier mounts. An
-//! earlier mount may even still run and send its queue, after a lazy unmount.
+//! Takes over the losses of the *earlier mounts* at this mount's path, from their
+//! [markers](crate::fencing::queue_marker).
 
 use super::records::Losses;
 use crate::fencing::loss_record::Writers;
@@ -20,12 +13,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often [`Losses::wait_for_earlier_mounts`] checks whether an earlier mount has sent its queue.
 const EARLIER_POLL: Duration = Duration::from_millis(10);
 
 impl Losses {
-    /// The losses of a mount of these nodes at this path, including those of earlier mounts there. `None`: no loss is
-    /// possible, because the mount does not write behind, and no earlier mount has left a marker.
+    /// `None`: no loss is possible, because the mount does not write behind, and no earlier mount has left a marker.
     pub fn new(
         nodes: &ClusterClient,
         path: &Path,
@@ -53,21 +44,18 @@ impl Losses {
         Some(Arc::new(losses))
     }
 
-    /// Read the markers of the earlier mounts, and add their losses to this mount's record. Returns the writers with
-    /// queued changes, for each earlier mount that still runs.
+    /// Returns the writers of each earlier mount that still runs.
     pub(super) fn import_earlier_markers(&self) -> Vec<Writers> {
         let mut still_queued = Vec::new();
         self.earlier.lock().retain(|marker| {
-            // A mount holds a lock on its marker while it runs. Test the lock before reading: if the mount has ended,
-            // the text is then its final one.
+            // Test the lock before reading: if the mount has ended, the text is then its final one.
             let is_running = marker.is_locked();
             let mut record = self.record.lock();
             let writers = marker.read().map(|text| record.import_losses(&text)).unwrap_or_default();
             if is_running {
                 still_queued.push(writers);
             } else {
-                // That mount has ended, so whatever it still had in its queue is lost. This mount's marker must have
-                // the loss before the old marker is removed.
+                // This mount's marker must have the loss before the old marker is removed.
                 record.add_loss_if_killed(writers);
                 self.marker.write(&*record);
                 marker.remove();
@@ -77,14 +65,13 @@ impl Losses {
         still_queued
     }
 
-    /// Wait until no earlier mount has changes of this thread's program in its queue. A sync on this mount waits here,
-    /// because it must not report success while those changes can still be lost.
+    /// Wait until no earlier mount has changes of this thread's program in its queue. A sync must not report success
+    /// while those changes can still be lost.
     pub(super) async fn wait_for_earlier_mounts(&self, thread: u32) {
         if self.earlier.lock().is_empty() {
             return;
         }
         let program = self.program_of(thread).await;
-        // Writers are recorded by SID, the id that setsid(2) assigns. A program with helper processes has several SIDs.
         let includes_program = |writers: &Writers| program.sids().any(|sid| writers.includes(sid));
         loop {
             let still_queued = self.import_earlier_markers();

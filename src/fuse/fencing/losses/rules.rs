@@ -1,11 +1,5 @@
-//! Decides whether a caller's change or sync fails because of a loss.
-//!
-//! With write-behind, a change returns before the cluster has it. If the mount's session then ends, the queued changes
-//! are gone, which is a *loss*. No caller may then be told that they are durable. Callers are judged by their
-//! *program*: a whole login, service or container. The [parent module](super) has the table of rules.
-//!
-//! The losses of *earlier mounts*, which were at the same mount point before this one, count too. Each has left its
-//! losses in a local file, its *marker*. After a lazy unmount, an earlier mount may even still be sending its queue.
+//! Decides whether a caller's change or sync fails because of a loss. The [parent module](super) has the table of
+//! rules.
 
 use super::records::Losses;
 use crate::callers::process::Ticks;
@@ -14,20 +8,15 @@ use crate::fencing::loss_record::Loss;
 use keelfs_fs::{Harm, Ino};
 
 impl Losses {
-    /// Whether a sync by this thread must fail because it may be meant for lost changes of another program. That can be
-    /// so if the thread's program existed at the time of the loss, and syncs an inode with lost changes, or a directory
-    /// ([`Loss::fails_sync`]).
-    ///
-    /// This first waits until the earlier mounts have sent or lost the changes of the thread's own program. That wait
-    /// has no time limit of its own: the deadline of the FUSE request ends it.
+    /// Whether a sync must fail because it may be meant for lost changes of another program. Only the deadline of the
+    /// FUSE request limits the wait for earlier mounts.
     pub async fn fails_sync(&self, thread: u32, ino: Ino, is_directory: bool) -> bool {
         self.wait_for_earlier_mounts(thread).await;
         self.refuse_if(thread, |loss, program| loss.fails_sync(program, ino, is_directory)).await
     }
 
-    /// Whether a change or sync must fail because the thread is a worker of the kernel, as for a loop device, and uses
-    /// a file that was opened before changes of the inode were lost. Such a worker belongs to no program, so it is
-    /// judged by its open file. `opened` returns when the file was opened.
+    /// A worker of the kernel belongs to no program, so it is judged by its open file. `opened` returns when the file
+    /// was opened.
     pub async fn fails_worker(&self, thread: u32, ino: Ino, opened: impl Fn() -> Option<Ticks>) -> bool {
         let was_open_at = |loss: &Loss| opened().is_some_and(|opened| opened <= loss.at);
         let concerns_file = |loss: &Loss| loss.has_lost_changes_of(ino) && was_open_at(loss);
@@ -35,7 +24,7 @@ impl Losses {
         has_file_lost_changes && self.program_of(thread).await.is_kernel_worker()
     }
 
-    /// Refuse this thread if any loss `concerns` its program. Returns whether it is refused.
+    /// Returns whether the thread is refused.
     pub(super) async fn refuse_if(&self, thread: u32, concerns: impl Fn(&Loss, &Program) -> bool) -> bool {
         let program = self.program_of(thread).await;
         // An earlier mount may have ended or lost changes since the last check.
@@ -47,7 +36,6 @@ impl Losses {
         is_concerned
     }
 
-    /// Log the refusal, and record the program's first process as refused, if that process is known.
     fn report_refusal(&self, thread: u32, program: &Program) {
         let why = match program.first_process() {
             Some(first) => {

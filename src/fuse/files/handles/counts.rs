@@ -1,23 +1,10 @@
-//! Tells the proxy, the mount's client of the cluster, which inodes are *in use* on this mount. The cluster keeps an
-//! *orphan*, an inode without names, until each mount has reported it as unused.
-//!
-//! The mount has two counts for each inode: its opens, and its *lookups*, the replies that have returned the inode to
-//! the kernel. The kernel *knows* the inode from the first lookup until it sends `forget`.
-//!
-//! An open inode is always in use. An inode that is only known may be in use, for example as a working directory, or
-//! may merely be cached. The mount cannot see which, and counting cached inodes would keep deleted files for a long
-//! time. So a lookup counts as a use only [if the kernel will promptly forget the inode](super) once it is unused.
-//! There are two such cases:
-//!
-//! * Since Linux 6.18, the kernel forgets unused inodes on the mount's request.
-//! * Any kernel forgets an unused inode whose last name was removed through this mount.
+//! Tells the proxy which inodes are [in use](super), from the counts of their opens and lookups.
 
 use super::records::{Handles, References};
 use keelfs_fs::Ino;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
-/// The outcome of [`Handles::change`].
 pub(super) enum Change {
     Applied,
     /// The change would begin to use an orphan that the session has already reported as unused. Nothing has changed.
@@ -25,7 +12,6 @@ pub(super) enum Change {
 }
 
 impl Handles {
-    /// Change the references to an inode, and tell the other parts of the mount what follows from that.
     pub(super) fn change(&self, ino: Ino, change: impl FnOnce(&mut References)) -> Change {
         let mut all = self.references.lock();
         let before = all.get(&ino).copied().unwrap_or_default();
@@ -44,8 +30,7 @@ impl Handles {
 
         let is_last_close = before.opens > 0 && refs.opens == 0;
         if is_last_close {
-            // The overlay remembers recent writes to mapped files, and forgets them now. `references` is still locked,
-            // so the overlay hears of this close before the file can be opened again.
+            // `references` is still locked, so the overlay hears of this close before the file can be opened again.
             self.overlay.closed(ino);
         }
 
@@ -67,7 +52,6 @@ impl Handles {
         refs.is_removed_here || self.forgets_on_request()
     }
 
-    /// Store the references. If the kernel now knows too many inodes, wake the thread that asks it to forget some.
     fn store(&self, all: &mut HashMap<Ino, References>, ino: Ino, refs: References) {
         let is_new = all.insert(ino, refs).is_none();
         let adds_excess = is_new && all.len() > self.known_max;
@@ -76,20 +60,16 @@ impl Handles {
         }
     }
 
-    /// Drop all records of an inode that the kernel no longer knows.
     fn drop_records(&self, all: &mut HashMap<Ino, References>, ino: Ino) {
         all.remove(&ino);
-        // If the inode is a directory, drop the record of the names that the kernel has looked up in it.
         self.take_names(ino);
         self.inodes.forget(ino);
     }
 
-    /// Count a close.
     pub fn close(&self, ino: Ino) {
         self.change(ino, |refs| refs.opens = refs.opens.saturating_sub(1));
     }
 
-    /// The kernel has sent `forget` for this many of the inode's lookups.
     pub fn forget(&self, ino: Ino, lookups: u64) {
         self.change(ino, |refs| refs.lookups = refs.lookups.saturating_sub(lookups));
     }
@@ -99,7 +79,7 @@ impl Handles {
         self.change(ino, |refs| refs.is_removed_here = true);
     }
 
-    /// The mount has ended. Release all inodes that the kernel did not release or forget.
+    /// The mount has ended.
     pub fn close_all(&self) {
         let all = std::mem::take(&mut *self.references.lock());
         for (ino, refs) in all {
@@ -109,7 +89,7 @@ impl Handles {
         }
     }
 
-    /// Record that the kernel forgets unused inodes on request. Must be called before the first lookup.
+    /// Must be called before the first lookup.
     pub fn set_forgets_on_request(&self) {
         self.forgets_on_request.store(true, Ordering::Relaxed);
     }
@@ -118,12 +98,10 @@ impl Handles {
         self.forgets_on_request.load(Ordering::Relaxed)
     }
 
-    /// Wait until the kernel knows more than `known_max` inodes. Each known inode takes memory of the mount.
     pub async fn wait_for_excess(&self) {
         self.crowded.notified().await;
     }
 
-    /// How many more inodes the kernel knows than it should.
     pub fn excess_inodes(&self) -> usize {
         self.references.lock().len().saturating_sub(self.known_max)
     }
@@ -132,13 +110,11 @@ impl Handles {
         self.references.lock().get(&ino).is_some_and(|refs| refs.opens > 0)
     }
 
-    /// Whether the kernel knows the inode. If not, no program on this mount watches the inode with inotify, because the
-    /// kernel never forgets a watched inode.
+    /// The kernel never forgets an inode that is watched with inotify, so an unknown inode has no watcher here.
     pub fn is_known(&self, ino: Ino) -> bool {
         self.references.lock().contains_key(&ino)
     }
 
-    /// The inodes that the kernel knows.
     pub fn known(&self) -> Vec<Ino> {
         self.references.lock().keys().copied().collect()
     }
@@ -147,7 +123,6 @@ impl Handles {
         self.references.lock().get(&ino).is_some_and(|refs| refs.is_removed_here)
     }
 
-    /// Whether the proxy counts the inode as in use.
     pub fn is_in_use(&self, ino: Ino) -> bool {
         self.references.lock().get(&ino).is_some_and(|refs| refs.is_in_use)
     }

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-/// Remove a range from a list of ranges.
 pub(super) fn cut(parts: &mut Vec<Range<u64>>, range: &Range<u64>) {
     let rest = |part: &Range<u64>| [part.start..part.end.min(range.start), part.start.max(range.end)..part.end];
     if !range.is_empty() {

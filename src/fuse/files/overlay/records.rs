@@ -1,11 +1,5 @@
-//! The records that keep cached pages from undoing a `write(2)`, and when these records are forgotten.
-//!
-//! A `write(2)` bypasses the kernel's page cache, so a cached page may lack the written bytes. If a program changes
-//! that page through a mapping, the kernel sends the whole page in a *write-back*, which would restore the old bytes.
-//! So the mount *remembers* each completed write, to [lay it over such a page](super).
-//!
-//! The remembered writes are limited in bytes and in time. For most files nothing is remembered, because the kernel has
-//! cached no pages of the file since it was opened on this mount.
+//! The records of the overlay, which are limited in bytes and in time. For most files nothing is remembered, because
+//! the kernel has cached no pages of them.
 
 use super::completed::Completed;
 use super::ranges::intersection;
@@ -14,44 +8,38 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// Limit of the remembered writes of one mount, as the sum of their [`Completed::bytes`].
 pub(super) const REMEMBERED_BYTES_MAX: usize = 16 << 20;
-/// How long a write is remembered after its reply. The kernel drops the pages that the write has outdated as soon as it
-/// processes the reply, but that may be delayed. While a page of the file is being read, the write is remembered
-/// longer.
+/// How long a write is remembered after its reply. The kernel drops the outdated pages as soon as it processes the
+/// reply, but that may be delayed.
 pub(super) const REMEMBERED_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct OverlayState {
     pub(super) inodes: HashMap<Ino, InodeWrites>,
-    /// The order in which the remembered writes of all inodes expire, oldest first. If a write is forgotten early, as
-    /// at a close, its item stays here, and expires without effect.
+    /// Oldest first. If a write is forgotten early, its item stays here, and expires without effect.
     pub(super) remembered: VecDeque<Remembered>,
-    /// The memory that all remembered writes use.
+    /// The sum of [`Completed::bytes`] over all remembered writes.
     pub(super) bytes: usize,
-    /// The id of the next write. Ids rise in the order of arrival.
+    /// Ids rise in the order of arrival.
     pub(super) next_id: u64,
-    /// The task that forgets old writes is running.
     pub(super) is_sweeping: bool,
 }
 
-/// Refers to a [`Completed`] write, for its expiry.
 pub(super) struct Remembered {
     pub(super) since: Instant,
     pub(super) ino: Ino,
     pub(super) id: u64,
 }
 
-/// The record of one inode. It is removed when it is idle.
 #[derive(Default)]
 pub(super) struct InodeWrites {
     /// The kernel may have cached pages since the inode was opened.
     pub(super) has_pages: bool,
-    /// The offsets of the *page reads* in flight: the requests with which the kernel fills its page cache.
+    /// The offsets of the page reads in flight.
     pub(super) page_reads: Vec<u64>,
-    /// The writes and write-backs in flight, in the order of arrival.
+    /// In the order of arrival.
     pub(super) in_flight: Vec<InFlight>,
-    /// The remembered writes, in the order in which they took effect.
+    /// In the order in which they took effect.
     pub(super) completed: Vec<Completed>,
 }
 
@@ -63,14 +51,12 @@ impl InodeWrites {
     }
 }
 
-/// A write or write-back in flight.
 pub(super) struct InFlight {
     pub(super) id: u64,
     pub(super) kind: WriteKind,
     pub(super) target: Target,
 }
 
-/// Where a request writes.
 pub(super) enum Target {
     Range(Range<u64>),
     /// The offset is not known yet.
@@ -88,14 +74,11 @@ impl Target {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteKind {
-    /// A system call, which bypasses the page cache.
     Write,
-    /// Pages of a mapping.
     WriteBack,
 }
 
 impl InFlight {
-    /// Whether `other` must wait until this request has ended.
     pub(super) fn blocks(&self, other: &InFlight) -> bool {
         let is_earlier = self.id < other.id;
         let conflicts = self.kind != other.kind && self.target.may_overlap(&other.target);
@@ -104,7 +87,6 @@ impl InFlight {
 }
 
 impl OverlayState {
-    /// Forget the writes that are too old, and the oldest ones while there are too many bytes.
     pub(super) fn forget_old(&mut self, now: Instant) {
         while let Some(&Remembered { since, ino, id }) = self.remembered.front() {
             let is_over_limit = self.bytes > REMEMBERED_BYTES_MAX;
@@ -115,7 +97,7 @@ impl OverlayState {
             }
             self.remembered.pop_front();
             if self.is_being_read(ino) && !is_over_limit {
-                // The page read may still return bytes from before the write. So keep the write for another round.
+                // The page read may still return bytes from before the write.
                 self.remembered.push_back(Remembered { since: now, ino, id });
             } else {
                 self.forget(ino, id);
@@ -134,7 +116,6 @@ impl OverlayState {
         self.remove_idle(ino);
     }
 
-    /// Forget the writes that no write-back can need any more.
     pub(super) fn forget_unneeded(&mut self, ino: Ino) {
         let Some(inode) = self.inodes.get_mut(&ino) else { return };
         let unneeded = inode.completed.extract_if(.., |write| !write.is_needed());

@@ -1,14 +1,4 @@
-//! [`KernelInode`]: the mount's record of what the kernel has of one inode.
-//!
-//! The kernel keeps a *copy* of the inode's attributes, and pages of its content. The mount updates the copy with its
-//! replies to requests, and with *notifications*, which it sends without a request. A reply is *in flight* until the
-//! thread that has asked runs again. The kernel then *discards* the reply if anything else has updated the copy since
-//! the request began. The mount sees neither the copy nor the discards, so this record holds what the mount can infer.
-//!
-//! The kernel bases its own decisions only on the mode, the owner, the link count and the size: the *decisive*
-//! attributes. A reply can set all of them. A notification can only raise the size.
-//!
-//! This file defines the record. The other files of the [parent module](super) add most of its methods.
+//! [`KernelInode`]: the mount's record of what the kernel has of one inode. The other files of the [parent module](super) add most of its methods.
 
 use super::replies::{Replies, Unprocessed};
 use crate::kernel_cache::readers::Readers;
@@ -16,13 +6,12 @@ use keelfs_fs::{Attributes, FileKind, Location, LogIndex, Timestamp};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The attributes that an inode has in the cluster, and what the kernel has or may have instead.
 #[cfg_attr(test, derive(Clone))]
 pub struct KernelInode {
     /// The newest attributes that the mount has seen. It never replies with older ones.
     pub newest: Attributes,
-    /// The attributes that the mount expects in the kernel's copy: those of the last reply that it counts as accepted,
-    /// with the size raised by later writes and notifications. This is a best guess; `size` has the bounds of the size.
+    /// The attributes that the mount expects in the copy: those of the last reply that it counts as accepted, with the
+    /// size raised by later writes and notifications. This is a best guess; `size` has the bounds.
     pub(super) accepted: DecisiveAttributes,
     /// Another client has changed the mode or the owner since the kernel first got the inode.
     pub has_new_permissions: bool,
@@ -30,11 +19,11 @@ pub struct KernelInode {
     pub pages: Pages,
     pub caching: Caching,
     pub replies: Replies,
-    /// Where lookups have found the inode.
     pub(super) name: NameUse,
-    /// Held while the mount sends notifications about the inode, and while it removes one of several hard links.
+    /// The *update lock*. Held while the mount sends notifications about the inode, and while it removes one of several
+    /// hard links.
     pub lock: Arc<tokio::sync::Mutex<()>>,
-    /// The current time, which [`KernelInode::at`] sets.
+    /// Set by [`KernelInode::at`].
     pub(super) now: Instant,
 }
 
@@ -42,21 +31,19 @@ pub struct KernelInode {
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
 pub struct Size {
-    /// The kernel's size is at least this. If the kernel may have discarded a reply with a larger size, this stays
-    /// below the size in [`KernelInode::accepted`].
+    /// The kernel's size is at least this.
     pub(super) lower_bound: u64,
     /// The kernel's size is at most this, also after the replies in flight.
     pub(super) upper_bound: u64,
-    /// The size in the last *unconditional* reply: one that the kernel never discards, such as the reply to `chmod`.
-    /// While that reply is in flight, it can still put this size into the copy, whatever has happened since.
+    /// The size in the last unconditional reply. While that reply is in flight, it can still put this size into the
+    /// copy.
     pub(super) unconditional: u64,
-    /// Set while the [refresher](crate::kernel_cache::refresher), a thread of the mount, requests the attributes in
-    /// order to lower the kernel's size. The mount replies to the refresher with the attributes in this field.
+    /// The attributes with which the mount replies to the [refresher](crate::kernel_cache::refresher), during a
+    /// refresh.
     pub refreshing: Option<Attributes>,
     /// A notification that raises the size to this is being sent. 0: there is none.
     pub extending_to: u64,
-    /// The number of running truncations and allocations that may extend the file. During such a request, the kernel
-    /// discards all other replies.
+    /// The number of running resizes.
     pub(super) resizes: u32,
 }
 
@@ -66,19 +53,16 @@ pub struct Size {
 pub struct Pages {
     /// No cached page is older than this version of the file. `None`: there are no pages.
     pub(super) oldest_version: Option<LogIndex>,
-    /// When the kernel has last asked for data to fill a page.
     pub(super) last_read: Option<Instant>,
-    /// The threads that may be reading the pages.
     pub readers: Readers,
-    /// The replies in flight to requests that have made a hole. After such a reply, the kernel fills the hole's range
-    /// of the cached pages with zeros, whatever they contain by then.
+    /// The replies in flight to requests that have made a hole.
     pub(super) clearing: Unprocessed,
     /// Another client may have changed the file since the mount last dropped its pages in the background. This mount's
     /// own writes outdate the pages' version too, but the kernel applies those to the pages itself.
     pub(super) is_changed_by_other: bool,
 }
 
-/// Whether the kernel may *cache* the attributes: use its copy without a request.
+/// Whether the kernel may cache the attributes, which means that it uses its copy without a request.
 ///
 /// The copy must certainly be current for that, although the kernel may discard any single reply. So the mount first
 /// needs an *undisturbed* reply: since its request arrived, no other thread had older attributes, a notification or the
@@ -86,33 +70,29 @@ pub struct Pages {
 /// no older reply is in flight. Two outcomes of that wait permit caching:
 ///
 /// * The attributes are *settled* if none of them has changed.
-/// * They are *steady* if no decisive one has changed. The timestamps may have changed.
+/// * They are *steady* if no decisive one has changed.
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
 pub struct Caching {
-    /// The time of the first undisturbed reply since any attribute has changed, if there was such a reply.
+    /// The time of the first undisturbed reply since any attribute has changed.
     pub(super) settle_wait_began: Option<Instant>,
     /// The attributes are [settled](KernelInode::settle), and the kernel has no older ACL.
     pub(super) is_settled: bool,
-    /// If the mount has let the kernel cache the attributes: the end of the lease under which it has done so.
+    /// The end of the lease under which the attributes were granted.
     pub granted_until: Option<Instant>,
     pub(super) steadiness: Steadiness,
-    /// The time of the first undisturbed reply since `steadiness` was lowered, if there was such a reply.
+    /// The time of the first undisturbed reply since `steadiness` was lowered.
     pub(super) steady_wait_began: Option<Instant>,
     /// The kernel has asked for the attributes, which proves that it has created its own inode. Until then, a
-    /// notification may find no inode, and have no effect.
+    /// notification may have no effect.
     pub(super) kernel_has_inode: bool,
-    /// The number of the kernel's requests for an ACL that have found one, or that are still running. Unless this is 0,
-    /// the kernel may have cached an ACL.
+    /// The number of the kernel's requests for an ACL that have found one, or that are still running.
     pub(super) acl_reads: u32,
 }
 
-/// Whether the kernel certainly has the newest mode, owner, link count and size, whichever replies it discards. Unlike
-/// settled attributes, steady ones may have times that keep changing. A change of a decisive attribute *lowers* the
-/// steadiness, to `Grown` or `Unsteady`.
+/// Whether the kernel certainly has the newest decisive attributes, whichever replies it discards.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(super) enum Steadiness {
-    /// The kernel has them all.
     #[default]
     Steady,
     /// The file has grown, so the kernel's size may be too small. The kernel has all other attributes.
@@ -125,7 +105,7 @@ pub(super) enum Steadiness {
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
 pub(super) struct NameUse {
-    /// The hash of the parent and the name in the last lookup, if there was one.
+    /// The hash of the parent and the name in the last lookup.
     pub(super) last_lookup: Option<u64>,
     /// When the inode was last renamed, or found under another name.
     pub(super) moved: Option<Instant>,
@@ -133,7 +113,8 @@ pub(super) struct NameUse {
     pub(super) shared: Option<Box<(Location, Instant)>>,
 }
 
-/// The attributes on which the kernel bases its own decisions, such as permission checks and `SEEK_END`.
+/// The *decisive* attributes: those on which the kernel bases its own decisions, such as permission checks and
+/// `SEEK_END`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct DecisiveAttributes {
     pub(super) permissions: Permissions,
@@ -153,24 +134,21 @@ pub(super) struct Permissions {
 pub enum Purpose {
     /// `stat`, a lookup, or a check of permissions.
     Unknown,
-    /// Seek to the end of an open file.
     SeekEnd,
     /// Read cached pages, or seek to the end.
     ReadPages,
 }
 
-/// The notifications that the mount must send about a file, usually before a reply. The steps are taken in the order of
-/// the fields.
+/// An *update*: the notifications that the mount must send about a file, usually before a reply. The steps are taken in
+/// the order of the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Update {
     /// Drop the pages from this offset on.
     pub drop_from: Option<u64>,
-    /// Wait for the [threads](crate::kernel_cache::readers) that may still be reading a dropped page. The last page has
-    /// zeros after the former end of the file, which they would return as data once the size has risen.
+    /// Wait for the [threads](crate::kernel_cache::readers) that may still be reading a dropped page.
     pub awaits_readers: bool,
     /// Make the kernel discard the replies in flight, even if no pages are dropped and the size does not rise.
     pub discards: bool,
-    /// Then raise the size to this.
     pub extend_to: Option<u64>,
 }
 
@@ -197,10 +175,8 @@ impl KernelInode {
         self
     }
 
-    /// Record attributes that the cluster has returned as the newest ones, unless they are older.
     pub fn note_attributes(&mut self, found: &Attributes) {
-        // Compare the ctime before the log index (`change`): a change that write-behind has queued already has its
-        // time, but no log index yet.
+        // Compare the ctime first: a change that write-behind has queued already has its time, but no log index yet.
         let is_older = (found.ctime, found.change) < (self.newest.ctime, self.newest.change);
         if is_older || *found == self.newest {
             return;
@@ -208,49 +184,43 @@ impl KernelInode {
         self.lower_steadiness_if_different(DecisiveAttributes::of(&self.newest), DecisiveAttributes::of(found));
         self.newest = *found;
 
-        // The new attributes must settle anew.
         self.caching.settle_wait_began = None;
         self.caching.is_settled = false;
         // All replies that are in flight now were made before these attributes were known.
         self.replies.outdated = self.replies.all;
     }
 
-    /// Let the cluster's next answer count as the newest, by resetting the ctime. When changes that write-behind had
-    /// queued are lost, the cluster has older attributes than this record.
+    /// Let the cluster's next answer count as the newest. After a loss, the cluster has older attributes than this
+    /// record.
     pub fn allow_older_attributes(&mut self) {
         self.newest.ctime = Timestamp::default();
     }
 
-    /// The size that the kernel should have. It counts as 0 for anything but a file.
+    /// 0 for anything but a file.
     pub(super) fn newest_size(&self) -> u64 {
         DecisiveAttributes::of(&self.newest).size
     }
 
-    /// Whether the newest size is smaller than the size that the mount expects in the kernel's copy.
     pub(super) fn has_shrunk(&self) -> bool {
         self.newest_size() < self.accepted.size
     }
 
-    /// Whether the kernel lacks something that only a reply can bring. A notification can raise the size, but cannot
-    /// lower it, or set the permissions or the number of links.
     pub(super) fn needs_reply(&self) -> bool {
         let newest = DecisiveAttributes::of(&self.newest);
         self.has_shrunk() || !self.accepted.is_same_except_size(newest)
     }
 
-    /// Record that the kernel is about to accept a reply with these attributes.
     pub(super) fn accept(&mut self, replied: &Attributes) {
         self.accepted = DecisiveAttributes::of(replied);
         self.size.lower_bound = self.accepted.size;
-        // `replied` may be older than the newest attributes. The copy then lacks a change.
+        // `replied` may be older than the newest attributes.
         self.lower_steadiness_if_different(self.accepted, DecisiveAttributes::of(&self.newest));
     }
 }
 
 impl DecisiveAttributes {
     pub(super) fn of(inode: &Attributes) -> DecisiveAttributes {
-        // The kernel decides nothing by the size of anything but a file, or by the link count of a directory. Both
-        // count as 0 here, so that a new entry in a directory is no difference.
+        // The kernel decides nothing by the size of anything but a file, or by the link count of a directory.
         let nlink = if inode.kind == FileKind::Directory { 0 } else { inode.nlink };
         let size = if inode.kind == FileKind::File { inode.size } else { 0 };
         let permissions = Permissions { mode: inode.mode, uid: inode.uid, gid: inode.gid };

@@ -1,10 +1,10 @@
 //! What the kernel has of one inode, as far as the mount can tell.
 //!
-//! The kernel keeps a *copy* of each inode's attributes, and some system calls use that copy even after they have asked
-//! the mount. A reply does not always update the copy, because of two rules of the kernel:
+//! Some system calls use the kernel's copy of the attributes even after they have asked the mount. A reply does not
+//! always update the copy, because of two rules of the kernel:
 //!
-//! * The thread that has sent a request, the *caller*, processes the reply when it next runs. Until then the reply is
-//!   *in flight*. The mount cannot see when that ends, so it assumes [time limits](crate::kernel_cache::times).
+//! * The caller *processes* the reply when it next runs. Until then the reply is *in flight*. The mount cannot see when
+//!   that ends, so it assumes [time limits](crate::kernel_cache::times).
 //! * The kernel *discards* a reply if anything has updated the copy since the request began: a write, an unlink, a
 //!   notification, or another reply, even an older one. Only the replies to `setattr`, `link` and `create` are
 //!   *unconditional*: the kernel never discards them.

@@ -1,12 +1,5 @@
-//! Whether an inode's history allows the kernel to [cache its name](crate::kernel_cache::names).
-//!
-//! A program's thread that looks up a name sleeps until the mount replies. When the thread runs again, which may be
-//! much later, it *processes* the reply: it updates the kernel's cache. The reply can let the kernel cache the name for
-//! a short *cache time*, which begins only then.
-//!
-//! The mount cannot safely make the kernel drop a cached name, but can only wait until the name has expired. So the
-//! kernel may cache a name only if the mount will notice each change of it ([`KernelInode::note_lookup`]), and can tell
-//! when its cache time has begun ([`KernelInode::may_delay_lookup`]).
+//! Whether an inode's history allows the kernel to [cache its name](crate::kernel_cache::names). The mount must notice
+//! each change of the name, and be able to tell when its cache time has begun.
 
 use super::known::{DecisiveAttributes, KernelInode};
 use super::replies::Caller;
@@ -17,37 +10,31 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// For this time after an inode has moved, the kernel may not cache its name.
 ///
-/// Suppose that `a/d` was renamed to `b/d`, and a thread has not yet processed an earlier reply with `a/d`. The kernel
-/// allows a directory only one name, so that reply makes it move the directory back to `a/d`. A cached name keeps its
-/// remaining cache time when it moves. So if `b/d` were cached, the kernel would now take `a/d` for valid. The mount
-/// assumes that no thread takes longer than this to process a reply.
+/// Suppose that `a/d` was renamed to `b/d`, and a thread has not yet processed an earlier reply with `a/d`. That reply
+/// makes the kernel move the directory back, and a cached name keeps its remaining cache time when it moves. So if
+/// `b/d` were cached, the kernel would now take `a/d` for valid. The mount assumes that no thread takes longer than
+/// this to process a reply.
 const STABLE_TIME: Duration = Duration::from_secs(60);
 
 impl KernelInode {
-    /// Record that a lookup has found the inode at this name. Returns whether the name is stable: the inode has no
-    /// other name, and has not moved lately. With several names, a command on another name could change the inode, and
-    /// the mount would not know that the change concerns this name.
+    /// Record that a lookup has found the inode at this name. Returns whether the name is stable. With several names, a
+    /// command on another name could change the inode, and the mount would not know that the change concerns this name.
     pub fn note_lookup(&mut self, at: &Location) -> bool {
         let hash = xxh3_64_with_seed(at.name.as_bytes(), at.parent.0);
         let former_hash = self.name.last_lookup.replace(hash);
         if former_hash.is_some_and(|former| former != hash) {
             self.note_move();
         }
-        // A directory has only one name, whatever its link count. `DecisiveAttributes::of` sets that count to 0.
+        // `DecisiveAttributes::of` sets the link count of a directory to 0.
         let has_other_names = DecisiveAttributes::of(&self.newest).nlink > 1;
         !has_other_names && !self.has_moved_lately()
     }
 
     /// Whether a thread may fall asleep again in the middle of processing the reply to its lookup. If so, the kernel
-    /// may not cache the name. `is_open`: a program has the file open.
+    /// may not cache the name.
     ///
-    /// The kernel does not report when a cache time begins. So the mount watches the thread in `/proc`: once the thread
-    /// has woken up and sleeps again, the mount assumes that it has processed the reply. That can go wrong:
-    ///
-    /// 1. The thread wakes up, and sleeps again before it has stored the name, for example to wait for memory.
-    /// 2. The mount sees that sleep, waits for the cache time, and takes the name for expired.
-    /// 3. Another client removes the name.
-    /// 4. The thread continues, and the kernel caches the removed name.
+    /// The mount would take that sleep for the beginning of the cache time, and then the name for expired. Another
+    /// client could remove the name before the thread continues, and the kernel would cache the removed name.
     pub fn may_delay_lookup(&self, is_open: bool) -> bool {
         // At the first lookup, the kernel creates its own inode, and may wait for memory.
         let kernel_has_inode = self.name.last_lookup.is_some() || self.caching.kernel_has_inode;
@@ -55,9 +42,8 @@ impl KernelInode {
             return true;
         }
 
-        // If the reply has a size or a modification time that is new to the kernel, the thread drops the file's cached
-        // pages, and may have to wait for them. An open file can get such pages at any moment. Nothing is new once the
-        // attributes are *settled*, which means that the kernel certainly has the newest ones.
+        // If the reply has a new size or modification time, the thread drops the file's cached pages, and may have to
+        // wait for them. An open file can get such pages at any moment.
         let may_have_pages = is_open || self.uses_pages();
         may_have_pages && !self.caching.is_settled
     }
@@ -92,13 +78,10 @@ impl KernelInode {
         self.name.moved.is_some_and(|moved| self.now < moved + STABLE_TIME)
     }
 
-    /// Whether the kernel certainly has the newest mode, owner and number of links. That matters where names are
-    /// cached. In a lookup, the mount can repeat the kernel's permission check. But a cached name causes no lookup, so
-    /// the kernel's own check must then be right.
+    /// Whether the kernel certainly has the newest mode, owner and number of links. A cached name causes no lookup in
+    /// which the mount could repeat the kernel's permission check.
     pub fn has_known_permissions(&self) -> bool {
         let has_sent_newest = self.accepted.is_same_except_size(DecisiveAttributes::of(&self.newest));
-        // The kernel can discard a reply without telling the mount. `needs_recheck` says that it may have discarded the
-        // reply with another client's change of the mode or the owner.
         has_sent_newest && !self.needs_recheck()
     }
 }

@@ -1,29 +1,14 @@
-//! Brings a file's newest size into the kernel's own *copy* of the attributes, for example after another mount has
-//! extended the file.
+//! Brings a file's newest size into the kernel's copy of the attributes.
 //!
 //! For `SEEK_END`, and to read cached pages, the kernel asks the mount for the attributes, but then takes the size from
-//! the copy. The mount's reply updates the copy only when the thread that has asked, the *caller*, runs again. Until
-//! then the reply is *in flight*. And the kernel [discards](super) the reply if anything else has updated the copy
-//! since the request began: a write, another reply, or a *notification*, which the mount sends without a request.
+//! the copy, even if it has [discarded](super) the reply. So the mount does the following:
 //!
-//! The mount sees neither the copy nor the discards. `self.newest` has the attributes that the copy should have, and
-//! `self.accepted` those that it probably has. The size in the copy is between `self.size.lower_bound` and
-//! `self.size.upper_bound`. The mount gets the newest size into the copy as follows:
-//!
-//! * If the file has grown, say from 100 to 200 bytes, a notification raises the size before the reply. *Outdated*
-//!   pages, which are from an older version of the file, are dropped first. Otherwise programs would read zeros from
-//!   the cached page after byte 100.
-//! * If the file has shrunk, only a reply can lower the size. In a *refresh*, a thread of the mount, the
-//!   [refresher](crate::kernel_cache::refresher), asks for the attributes until the kernel has accepted a reply.
-//! * The kernel never discards an *unconditional* reply, such as that to `chmod`, however late its thread processes it.
-//!   Such a reply would bring an old size back, so replies with another size wait for it.
-//!
-//! The methods only record and decide. An [`Update`] describes the notifications that the mount must then send.
-//!
-//! The mount cannot see when a thread runs, so it assumes that a reply is in flight for a fixed time: usually the short
-//! [`PROCESS_TIME`], or else the long [`LATE_TIME`]. [`self.replies`](super::replies::Replies) records what may be in
-//! flight, by its kind. A reply to another thread *overlaps* the caller's request if that reply may have been in flight
-//! since the request arrived. The kernel may then discard the reply to the caller.
+//! * If the file has grown, a notification raises the size before the reply. Outdated pages are dropped first, or
+//!   programs would read zeros after the former end.
+//! * If the file has shrunk, only a reply can lower the size. The [refresher](crate::kernel_cache::refresher) asks for
+//!   the attributes until the kernel has accepted a reply.
+//! * An unconditional reply that is processed late would bring an old size back, so replies with another size wait for
+//!   it.
 
 use super::known::{DecisiveAttributes, KernelInode, Purpose, Update};
 use super::replies::{Caller, Unprocessed};
@@ -34,11 +19,11 @@ use std::time::{Duration, Instant};
 
 /// A file that grows, and what must precede an ordinary reply.
 impl KernelInode {
-    /// Record a *short read*: a reply that fills cached pages with the data of `version`, but with fewer bytes than
-    /// requested, so that it ends at the offset `end`. The kernel takes `end` for the end of the file, and lowers the
-    /// size in the copy. Returns `false` if that would be wrong, because the file has grown since `version`.
+    /// Record a *short read*: a page read of `version` that returns fewer bytes than requested, and ends at the offset
+    /// `end`. The kernel takes `end` for the end of the file, and lowers the size in the copy. Returns `false` if the
+    /// file has grown since `version`.
     pub fn note_short_read(&mut self, end: u64, version: LogIndex, caller: Caller) -> bool {
-        // If the reply lowers the size, it updates the copy, and so counts among the replies in flight.
+        // If the reply lowers the size, it updates the copy.
         if end < self.accepted.size {
             self.size.lower_bound = self.size.lower_bound.min(end);
             self.replies.all.add(caller.tid, self.now, LATE_TIME);
@@ -47,23 +32,20 @@ impl KernelInode {
         !has_grown_since
     }
 
-    /// The notifications that must precede a reply with the newest attributes. `None`: the reply alone is enough.
+    /// The update that must precede a reply with the newest attributes.
     ///
-    /// Normally they are sent if the file has grown or has outdated pages, because a notification reliably raises the
-    /// size and drops pages. But it also makes the kernel discard the reply. So the last line may choose the reply
-    /// alone, for a caller that needs what only a reply can bring.
+    /// A notification reliably raises the size and drops pages. But it also makes the kernel discard the reply, so a
+    /// caller that needs what only a reply can bring may get the reply alone.
     pub fn update_before_reply(&self, caller: Caller, is_open: bool, purpose: Purpose) -> Option<Update> {
-        // Only an open file needs a notification of its growth, because seeks and reads of pages need an open file.
+        // Seeks and page reads need an open file.
         let has_grown = is_open && self.may_seem_shorter();
-        // Say that the file has 200 bytes, and an older reply with the size 100 is in flight. The kernel would accept
-        // the 100, and then discard the reply with the 200. So a notification must make it discard the older reply.
+        // The kernel would accept an older reply with a smaller size, and then discard this one.
         let must_discard_older = has_grown && self.replies.outdated.overlaps(caller);
         let drops_pages = self.has_outdated_pages();
         let update = self.update_to_newest(drops_pages, must_discard_older);
 
-        // Always raise the size for a `stat` during a *resize*, a truncation or allocation that may extend the file.
-        // The kernel then discards all other replies, and `stat` shows at most the size in the copy. `has_grown` is no
-        // guide here, because `lower_bound` may come from a reply that was discarded.
+        // During a resize, the kernel discards the reply, and `stat` shows at most the size in the copy. `has_grown` is
+        // no guide here, because `lower_bound` may come from a reply that was discarded.
         let may_be_stat = purpose == Purpose::Unknown;
         if may_be_stat && self.is_resizing(caller) {
             return Some(update);
@@ -74,13 +56,13 @@ impl KernelInode {
             return None;
         }
 
-        // Discard the older reply even if the file has also shrunk, although a notification cannot lower the size. For
-        // example, `self.accepted` has 300 bytes, the older reply 100, and the file 200.
+        // Discard the older reply even if the file has also shrunk. For example, `self.accepted` has 300 bytes, the
+        // older reply 100, and the file 200.
         if must_discard_older && self.has_shrunk() {
             return Some(update);
         }
 
-        // If a notification or the reply to a write may discard this reply anyway, a further notification does no harm.
+        // If this reply may be discarded anyway, a further notification does no harm.
         let may_read_pages = purpose != Purpose::SeekEnd;
         let helps_caller = has_grown || may_read_pages;
         if helps_caller && self.replies.invalidating.overlaps(caller) {
@@ -90,7 +72,6 @@ impl KernelInode {
         if self.prefers_reply(caller, purpose) { None } else { Some(update) }
     }
 
-    /// The notifications that raise the size to the newest one.
     pub(super) fn update_to_newest(&self, drops_pages: bool, discards: bool) -> Update {
         Update {
             drop_from: drops_pages.then_some(0),
@@ -100,16 +81,14 @@ impl KernelInode {
         }
     }
 
-    /// Whether the kernel may have a smaller size than the newest one.
     pub(super) fn may_seem_shorter(&self) -> bool {
         self.size.lower_bound < self.newest_size()
     }
 
-    /// Whether to send the reply without notifications. The caller must need something that only a reply can bring,
-    /// such as a smaller size. And the reply must leave no outdated page, except for a seek, which reads no pages.
+    /// Whether to send the reply without notifications.
     fn prefers_reply(&self, caller: Caller, purpose: Purpose) -> bool {
-        // When the kernel accepts a reply with a new size, it drops the pages by itself. Rely on that only if no reply
-        // to another thread is in flight, which could make the kernel discard this one.
+        // When the kernel accepts a reply with a new size, it drops the pages by itself. But any other reply in flight
+        // could make it discard this one.
         let reply_drops_pages = self.newest_size() != self.accepted.size && !self.replies.all.overlaps(caller);
         let leaves_no_old_pages = !self.has_outdated_pages() || reply_drops_pages;
         match purpose {
@@ -119,7 +98,6 @@ impl KernelInode {
         }
     }
 
-    /// Record that the notifications of this update are about to be sent.
     pub fn note_update(&mut self, update: Update, caller: Caller) {
         if update.drop_from == Some(0) {
             self.pages.oldest_version = None;
@@ -131,7 +109,7 @@ impl KernelInode {
     }
 
     /// Record that a notification, or the reply to a write, is about to update the copy. The kernel then discards the
-    /// replies in flight, and its size is at least `min_size`. So a `min_size` of 0 leaves the size as it is.
+    /// replies in flight, and its size is at least `min_size`.
     pub fn note_invalidation(&mut self, min_size: u64, caller: Caller) {
         self.raise_size(min_size);
         self.add_invalidating(caller.tid);
@@ -143,7 +121,6 @@ impl KernelInode {
         self.size.upper_bound = self.size.upper_bound.max(min_size);
     }
 
-    /// Record an update of the copy as in flight for this thread. It makes the kernel discard the other replies.
     fn add_invalidating(&mut self, tid: u32) {
         // `invalidating` gets the short time, because the mount delays replies until that time ends. `all` gets the
         // long time: if that ended too early, `prefers_reply` would leave outdated pages in the cache.
@@ -171,13 +148,11 @@ impl KernelInode {
         self.size.resizes > 0 || self.replies.resizing.until(caller).is_some_and(|until| until > self.now)
     }
 
-    /// Whether the copy may have this size.
     pub fn may_have_size(&self, size: u64) -> bool {
         (self.size.lower_bound..=self.size.upper_bound).contains(&size)
     }
 
-    /// Record that this thread gets the reply to a truncation. The reply is unconditional, so it sets the size in the
-    /// copy, and the kernel then discards all other replies in flight.
+    /// This thread gets the reply to a truncation, which is unconditional.
     pub fn note_truncation(&mut self, changed: &Attributes, tid: u32) {
         self.accept(changed);
         self.size.upper_bound = changed.size;
@@ -194,18 +169,18 @@ impl KernelInode {
         self.size.upper_bound > self.newest_size()
     }
 
-    /// Whether a reply to another thread, which the kernel never discards, may still bring a larger size back.
+    /// Whether an unconditional reply to another thread may still bring a larger size back.
     pub fn would_lose_shrinking(&self, caller: Caller) -> bool {
         self.size.unconditional > self.newest.size && self.awaits_unconditional(caller)
     }
 
-    /// Until when other threads may still update the copy, by processing their writes, notifications and unlinks.
+    /// Until when other threads may still update the copy.
     pub fn others_update_until(&self, caller: Caller) -> Option<Instant> {
         self.replies.invalidating.until(caller).max(self.replies.unlinking.until(caller))
     }
 
-    /// Record that the refresher is about to bring the kernel the newest attributes. Returns whether there are outdated
-    /// pages. They count as dropped from now on, so the mount must drop them before the refresh.
+    /// Returns whether there are outdated pages. They count as dropped from now on, so the mount must drop them before
+    /// the refresh.
     pub fn begin_refresh(&mut self) -> bool {
         let new = DecisiveAttributes::of(&self.newest);
         self.size.refreshing = Some(self.newest);
@@ -219,36 +194,32 @@ impl KernelInode {
         has_outdated_pages
     }
 
-    /// Record the end of a refresh. `is_accepted`: the kernel has accepted a reply to the refresher.
     pub fn end_refresh(&mut self, is_accepted: bool, caller: Caller) {
         match self.size.refreshing.take() {
             Some(replied) if is_accepted => self.accept_refresh(&replied, caller),
-            // The refresh has failed, or a truncation has cleared `refreshing` meanwhile. A reply to the refresher may
-            // still be in flight, and make the kernel discard the reply to the caller. Record that reply under an
-            // unknown thread, because the caller's own earlier replies count as processed.
+            // The refresh has failed, or a truncation has intervened. A reply to the refresher may still be in flight.
+            // Record it under an unknown thread, because the caller's own earlier replies count as processed.
             _ => self.add_invalidating(UNKNOWN_THREAD),
         }
     }
 
-    /// Record that the kernel has accepted the reply to the refresher.
     fn accept_refresh(&mut self, replied: &Attributes, caller: Caller) {
-        // The kernel now discards all earlier replies, so only an unconditional one can still bring a larger size. If
-        // such a reply is in flight, the copy will end up with the size in that reply.
+        // The kernel now discards all earlier replies, so only an unconditional one can still bring a larger size.
         self.accept(replied);
         self.size.upper_bound = if self.awaits_unconditional(caller) { self.size.unconditional } else { replied.size };
         self.note_invalidation(replied.size, caller);
 
-        // Make the replies to writes wait until the caller has used the new size; they wait for everything in
-        // `protected`. Otherwise an append that began before the refresh would undo it: with the reply to a write, the
-        // kernel raises the size to the end of the write, and it has computed that end from the old, larger size.
+        // The replies to writes must wait until the caller has used the new size. An append that began before the
+        // refresh would undo it: the kernel raises the size to the end of the write, which it has computed from the old
+        // size.
         self.replies.protected.add(caller.tid, self.now, PROCESS_TIME);
     }
 }
 
 /// Unconditional replies.
 impl KernelInode {
-    /// Record that the newest attributes are about to be sent in an unconditional reply. Returns the notification that
-    /// must precede the reply. `found`: the attributes that the request has found, which may be older.
+    /// The newest attributes are about to be sent in an unconditional reply. Returns the update that must precede it.
+    /// `found`: the attributes that the request has found, which may be older.
     pub fn prepare_unconditional(&mut self, found: &Attributes, caller: Caller, is_open: bool) -> Option<Update> {
         let newest = self.newest;
         let new = DecisiveAttributes::of(&newest);
@@ -258,8 +229,7 @@ impl KernelInode {
             self.note_update(update, caller);
         }
 
-        // Record the effect of the reply itself. `found` already has the permissions that this request has set, so any
-        // difference to the newest permissions is somebody else's change.
+        // `found` already has the permissions that this request has set, so any difference is somebody else's change.
         self.note_invalidation(new.size, caller);
         self.has_new_permissions |= DecisiveAttributes::of(found).permissions != new.permissions;
         self.accept(&newest);
@@ -268,26 +238,22 @@ impl KernelInode {
         update
     }
 
-    /// The notifications that must precede an unconditional reply. The reply itself reliably sets the size, so they are
-    /// needed only if the file has grown.
+    /// The reply itself reliably sets the size, so notifications are needed only if the file has grown.
     fn update_before_unconditional(&self, caller: Caller, is_open: bool) -> Option<Update> {
-        // Choose them as for a seek, which also needs only the size.
+        // A seek also needs only the size.
         if self.may_seem_shorter()
             && let Some(update) = self.update_before_reply(caller, is_open, Purpose::SeekEnd)
         {
             return Some(update);
         }
-        // Even if a seek would need none, the cached page in which the file has ended so far must be dropped: with the
-        // larger size, programs would read the zeros after the former end.
         self.update_before_growth(self.newest_size())
     }
 
-    /// This thread gets a reply that the kernel never discards, and is given this time to process it.
     pub fn note_unconditional(&mut self, tid: u32, time: Duration) {
         self.replies.unconditional = Unprocessed { until: Some(self.now + time), tid };
     }
 
-    /// This thread has processed its replies, so nothing needs to wait for its unconditional reply any longer.
+    /// This thread has processed its replies.
     pub fn end_unconditional(&mut self, tid: u32) {
         if self.replies.unconditional.tid == tid {
             self.replies.unconditional.until = None;
@@ -299,8 +265,7 @@ impl KernelInode {
         self.may_seem_shorter() && self.awaits_unconditional(caller)
     }
 
-    /// Whether the caller must still wait for another thread to process an unconditional reply. The wait has a limit,
-    /// because a series of such replies could otherwise prolong it without end.
+    /// The wait has a limit, because a series of unconditional replies could prolong it without end.
     pub(super) fn awaits_unconditional(&self, caller: Caller) -> bool {
         let Some(until) = self.replies.unconditional.until(caller) else { return false };
         let wait_limit = caller.arrived + 2 * LATE_TIME;

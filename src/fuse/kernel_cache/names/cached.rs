@@ -1,24 +1,9 @@
 //! Tracks the names that the kernel has cached, and waits until they have expired.
 //!
-//! The mount cannot make the kernel drop a cached name: the notification for that locks the directory, and so could
-//! deadlock. So when another client changes a cached name, this mount waits until the name has expired. Only then does
-//! it confirm that it has heard of the change, which lets the change complete.
-//!
-//! Meanwhile the name is *in doubt*: it may be wrong, so the mount holds up its use. That is possible because the
-//! kernel needs the parent's attributes for a permission check before it uses a cached name. The mount makes the kernel
-//! request those attributes, and [delays its reply](crate::operations::paths) until the name has proved right, or has
-//! expired.
-//!
-//! A [*grant*](super::grants) records that the reply to a lookup has let the kernel cache a name. To know when the
-//! grant expires, the mount must know when the cache time has begun:
-//!
-//! 1. A thread looks up the name, and sleeps until the mount replies.
-//! 2. The reply wakes the thread. When the thread gets a processor, which may be much later, it *processes* the reply:
-//!    it stores the name in the kernel's cache. The cache time begins now, but the kernel does not report that.
-//! 3. The mount finds a *proof* that step 2 is over. Either the thread sends its next request, or `/proc`
-//!    [shows](crate::callers::threads) that it has slept again or run in user mode. A sleep in the middle of step 2
-//!    would be a false proof, so a lookup in which that could happen gets no grant.
-//! 4. The mount counts the grant's time from the proof, so the grant never ends before the name has expired.
+//! The kernel does not report when a cache time begins. So the mount looks for a *proof* that the thread has processed
+//! its reply: either the thread sends its next request, or `/proc` [shows](crate::callers::threads) that it has slept
+//! again or run in user mode. The mount counts a grant's time from the proof, so the grant never ends before the name
+//! has expired.
 
 use super::grants::{CachedName, GrantId, NameGrants, Requester};
 use super::policy::Policy;
@@ -37,15 +22,11 @@ use tokio::time::{sleep, timeout};
 
 /// How long the kernel may cache a name, if the ticks of its clock are short enough.
 const NAME_TIME_MAX: Duration = Duration::from_millis(40);
-/// How often the mount looks for threads that have processed their reply without another request.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(20);
-/// The pause between two checks while something waits for grants.
 const POLL_PAUSE: Duration = Duration::from_millis(1);
-/// The [`Policy`] stops caching names if changes wait for them too often. It is not told of waits shorter than this,
-/// which cost about as much as the change itself.
+/// The [`Policy`] is not told of waits shorter than this, which cost about as much as the change itself.
 const SHORT_WAIT_TIME: Duration = Duration::from_millis(10);
 
-/// The names that the kernel of one mount may have cached.
 pub struct CachedNames {
     /// How long the kernel may cache a name.
     pub time: Duration,
@@ -56,14 +37,13 @@ pub struct CachedNames {
 struct NamesState {
     grants: NameGrants,
     policy: Policy,
-    /// The grants whose names another client is changing. The mount confirms the change when they have ended.
+    /// The grants whose names another client is changing.
     awaited: Vec<GrantId>,
-    /// The task [`CachedNames::sweep`] is running.
     is_sweeping: bool,
 }
 
-/// A guard that records, when it is dropped, that the caller's reply was sent. It is a guard because a request that
-/// panics gets a reply too, and its grant could never expire without that record.
+/// Records, when it is dropped, that the caller's reply was sent. A request that panics gets a reply too, and its grant
+/// could never expire without that record.
 pub struct Sending {
     names: Arc<CachedNames>,
     caller: Caller,
@@ -87,7 +67,6 @@ impl FirstLook {
         Awake::of(tid).map_or(FirstLook::Asleep, FirstLook::Awake)
     }
 
-    /// Whether the thread has proved by now, by sleeping or running in user mode, that it has processed its reply.
     fn has_proof(&self) -> bool {
         match self {
             FirstLook::Asleep => true,
@@ -120,8 +99,8 @@ impl CachedNames {
         MutexGuard::map(self.state.lock(), |state| &mut state.policy)
     }
 
-    /// Record that this caller is about to get a name that the kernel may cache. `None`: the kernel may not cache the
-    /// name, because `/proc` does not show the caller, or there are too many grants.
+    /// `None`: the kernel may not cache the name, because `/proc` does not show the caller, or there are too many
+    /// grants.
     pub fn grant(self: &Arc<Self>, name: CachedName, caller: Caller) -> Option<GrantId> {
         let requester = requester(caller)?;
         let mut state = self.lock_and_expire();
@@ -132,16 +111,15 @@ impl CachedNames {
         state.grants.add(name, requester)
     }
 
-    /// The caller has created, removed or renamed the names of these grants through this mount. The kernel updates its
-    /// cached names itself when the caller processes the reply, so end the grants at the proof of that. If `/proc` does
-    /// not show the caller, the grants last until they expire.
+    /// The caller has changed these names through this mount. The kernel updates its cached names itself when the
+    /// caller processes the reply, so end the grants at the proof of that.
     pub fn end_with_reply(&self, ids: Vec<GrantId>, caller: Caller) {
         if let Some(requester) = requester(caller) {
             self.grants().end_with_reply(ids, requester);
         }
     }
 
-    /// This thread has sent a new request, which proves that it has processed its last reply.
+    /// A new request proves that its thread has processed its last reply.
     pub fn note_request(&self, tid: u32) {
         self.state.lock().grants.apply_last_reply(tid, now());
     }
@@ -150,8 +128,7 @@ impl CachedNames {
         Sending { names: self.clone(), caller }
     }
 
-    /// Put the cached names among the `objects` in doubt, or all names with `None`. Must be called for every change,
-    /// whichever client makes it, with the inodes and names that are about to change.
+    /// Must be called for every change, whichever client makes it. `None` puts all names in doubt.
     pub fn put_in_doubt(&self, objects: Option<&[Object]>) {
         let mut grants = self.grants();
         let ids = grants_of_names(&grants, objects);
@@ -162,18 +139,17 @@ impl CachedNames {
     /// The kernel does not see such a change, which has two consequences:
     ///
     /// * The change must wait for the cached names among the `objects`, in [`CachedNames::wait_for_touched`].
-    /// * If an inode changes, the name that leads to it is put in doubt too. With a cached name the kernel sends no
-    ///   lookup, and only a lookup would bring it the inode's new owner or ACL.
+    /// * If an inode changes, the name that leads to it is put in doubt too, because only a lookup would bring the
+    ///   kernel the inode's new owner or ACL.
     ///
-    /// Returns the directories of the names that lead to changed inodes. The kernel must be made to drop the attributes
-    /// of these directories, so that it requests them before it uses one of the names.
+    /// Returns the directories of the names that lead to changed inodes. The kernel must be made to drop their
+    /// attributes.
     pub fn prepare_change_by_other(&self, objects: Option<&[Object]>) -> Vec<Object> {
         let NamesState { grants, policy, awaited, .. } = &mut *self.lock_and_expire();
         // This overwrites no pending grants: `wait_for_touched` is always awaited before the next call of this method.
         *awaited = grants_of_names(grants, objects);
-        // `None` means that anything may change. All names are then in doubt already, and the policy learns nothing.
+        // With `None`, all names are in doubt already.
         let Some(objects) = objects else { return Vec::new() };
-        // The change must wait for the awaited names, so stop caching names in their directories.
         for id in awaited {
             policy.mark_contended(id.parent, Instant::now());
         }
@@ -189,7 +165,7 @@ impl CachedNames {
         doubted.iter().map(|id| Object::Inode(id.parent)).collect()
     }
 
-    /// Wait until the names that another client changes have expired, for [`STALLED_THREAD_TIME`] at most.
+    /// Wait until the names that another client changes have expired.
     pub async fn wait_for_touched(self: Arc<Self>) {
         let ids = std::mem::take(&mut self.state.lock().awaited);
         // If a thread is too slow to process its reply, the change goes ahead. That is safe: the name stays in doubt,
@@ -204,17 +180,14 @@ impl CachedNames {
         self.wait_until_ended(ids).await;
     }
 
-    /// Wait until the kernel no longer uses these names.
     pub async fn wait_until_ended(&self, ids: Vec<GrantId>) {
         self.wait_while(ids, |grants, id| grants.get(id).is_some()).await;
     }
 
-    /// Wait until the threads have processed the replies with these names, so that their cache time has begun.
     pub async fn wait_until_processed(&self, ids: Vec<GrantId>) {
         self.wait_while(ids, NameGrants::is_unprocessed).await;
     }
 
-    /// Wait until none of these grants `is_awaited` any more. Meanwhile, look for the progress of their threads.
     async fn wait_while(&self, mut ids: Vec<GrantId>, is_awaited: fn(&NameGrants, GrantId) -> bool) {
         let begun = Instant::now();
         let mut first_looks = HashMap::new();
@@ -230,26 +203,21 @@ impl CachedNames {
         }
     }
 
-    /// Look in `/proc` for proof that the threads have processed their replies about these grants. With the proof, a
-    /// grant gets its expiry, or ends if the reply was to a change of its name.
-    ///
     /// The key of `first_looks` identifies a request: its thread, and when it arrived.
     fn look_for_proofs(&self, ids: &[GrantId], first_looks: &mut HashMap<(u32, Instant), FirstLook>) {
         let requesters = self.grants().awaiting_proof(|id| ids.contains(id));
         for requester in requesters {
             let Requester { thread, arrived } = requester;
             let first_look = first_looks.entry((thread.tid, arrived)).or_insert_with(|| FirstLook::at(thread.tid));
-            // A thread that only computes may never give a proof. So once `LATE_TIME` has passed since its request,
-            // `has_processed_reply` is satisfied if the thread has had enough run time to process a reply.
+            // A thread that only computes may never give a proof.
             if first_look.has_proof() || thread.has_processed_reply(LATE_TIME) {
                 self.grants().apply_reply(requester, now());
             }
         }
     }
 
-    /// Look regularly for threads that have processed their reply, until no grant is left. Without this task, the grant
-    /// of a thread that sends no further request would never get its expiry. A change much later would then wait for a
-    /// name that the kernel has long dropped.
+    /// Without this task, the grant of a thread that sends no further request would never get its expiry. A change much
+    /// later would then wait for a name that the kernel has long dropped.
     async fn sweep(self: Arc<Self>) {
         loop {
             sleep(SWEEP_INTERVAL).await;
@@ -267,8 +235,8 @@ impl CachedNames {
         }
     }
 
-    /// Lock the state, and remove the grants that have expired. The kernel expires names by counting the ticks of its
-    /// timer, and a tick can come late. So this reads the coarse clock, which advances only with those ticks.
+    /// The kernel expires names by counting the ticks of its timer, and a tick can come late. So this reads the coarse
+    /// clock, which advances only with those ticks.
     fn lock_and_expire(&self) -> MutexGuard<'_, NamesState> {
         let mut state = self.state.lock();
         state.grants.expire(read_clock(ClockId::MonotonicCoarse));
@@ -276,10 +244,8 @@ impl CachedNames {
     }
 }
 
-/// For how many ticks of its clock the kernel may cache a name.
-///
-/// A change waits for a name for [`STALLED_THREAD_TIME`] at most. The cache time must be shorter by a margin, so that
-/// the mount sees the name expire within that wait.
+/// For how many ticks of its clock the kernel may cache a name. The mount must see the name expire within
+/// [`STALLED_THREAD_TIME`], the longest wait of a change.
 fn cache_ticks(tick: Duration) -> Option<u32> {
     // The kernel still uses a name in the tick in which its time ends (`fuse_dentry_revalidate`).
     let last_tick = tick;
@@ -292,7 +258,6 @@ fn cache_ticks(tick: Duration) -> Option<u32> {
     Some(longest.as_nanos().checked_div(tick.as_nanos())? as u32)
 }
 
-/// The grants of the names among these objects, or all grants if `objects` is `None`.
 fn grants_of_names(grants: &NameGrants, objects: Option<&[Object]>) -> Vec<GrantId> {
     let of_object = |object: &Object| match object {
         Object::Name(parent, name) => grants.of_name(*parent, name),
@@ -306,7 +271,7 @@ fn requester(caller: Caller) -> Option<Requester> {
     Some(Requester { thread: Progress::of(caller.tid)?, arrived: caller.arrived })
 }
 
-/// The exact time, from which a grant's time is counted. The coarse clock lags, and would make the grant end too early.
+/// The coarse clock lags, and would make a grant end too early.
 fn now() -> Duration {
     read_clock(ClockId::Monotonic)
 }

@@ -1,15 +1,9 @@
-//! The names that the kernel may have cached. A *grant* records one reply that lets the kernel cache a name.
+//! The grants for names. Each records one reply that lets the kernel cache a name, and goes through these steps:
 //!
-//! The kernel sends each request on behalf of a program's thread, which sleeps until the reply. When that thread next
-//! runs, it *processes* the reply: it updates the kernel's cache. That can be much later, and the kernel does not
-//! report it. So a grant goes through these steps:
-//!
-//! 1. It is added before the reply is sent. It has no expiry yet, because the kernel counts the cache time from when
-//!    the thread processes the reply.
-//! 2. The mount gets proof that the thread has processed the reply: usually the thread's next request, or else its
-//!    [progress](crate::callers::threads) in `/proc`. The grant gets its expiry.
-//! 3. The grant expires. It ends earlier if a program removes or renames the name through this mount: the kernel drops
-//!    or moves the cached name itself, when that program's thread processes the reply to the change.
+//! 1. It is added before the reply is sent, without an expiry.
+//! 2. It gets its expiry at the proof that the thread has processed the reply.
+//! 3. It expires. It ends earlier if a program removes or renames the name through this mount: the kernel then drops or
+//!    moves the cached name itself.
 //!
 //! Nothing here reads a clock, so that tests can simulate the time. Times are durations on the kernel's monotonic
 //! clock.
@@ -21,34 +15,30 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The limit of grants. It only bounds the memory: a mount cannot answer this many lookups within one cache time.
+/// This only bounds the memory: a mount cannot answer this many lookups within one cache time.
 const GRANTS_MAX: usize = 10_000;
 
-/// What a reply has let the kernel cache.
 #[derive(Clone)]
 pub struct CachedName {
-    /// The parent directory and the name.
     pub at: Location,
-    /// The inode at the name. `None`: the kernel caches that the name does not exist.
+    /// `None`: the kernel caches that the name does not exist.
     pub found: Option<Ino>,
 }
 
-/// Identifies a grant. Ids are ordered by their fields, so the grants of one directory form one range, as do those of
-/// one name.
+/// The grants of one directory form one range of ids, as do those of one name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GrantId {
     pub parent: Ino,
     name_hash: u64,
-    /// Tells the grants of one name apart. Each lookup gets a grant of its own.
+    /// Each lookup gets a grant of its own.
     number: u64,
 }
 
-/// The thread that waits for a reply.
 #[derive(Clone, Copy)]
 pub struct Requester {
-    /// How much the thread had run while it waited. Later progress can prove that it has processed the reply.
+    /// How much the thread had run while it waited for the reply.
     pub thread: Progress,
-    /// When the request arrived. This tells the requests of one thread apart.
+    /// Tells the requests of one thread apart.
     pub arrived: Instant,
 }
 
@@ -67,8 +57,7 @@ enum Expiry {
 /// A reply that its thread may not have processed yet.
 struct Reply {
     requester: Requester,
-    /// Until the reply is sent, its thread sleeps. That sleep must not count as proof that the reply is processed, so
-    /// [`NameGrants::awaiting_proof`] leaves the thread out.
+    /// Until the reply is sent, its thread sleeps. That sleep must not count as proof.
     is_sent: bool,
     effect: Effect,
 }
@@ -81,15 +70,12 @@ enum Effect {
     Ends(Vec<GrantId>),
 }
 
-/// All grants of one mount, and the replies that will begin or end their cache time.
 #[derive(Default)]
 pub struct NameGrants {
     grants: BTreeMap<GrantId, Grant>,
-    /// An index of `grants`, by the inode that the name leads to.
     by_inode: BTreeSet<(Ino, GrantId)>,
-    /// An index of `grants`, by expiry. It may still contain grants that have ended earlier.
+    /// May still contain grants that have ended earlier.
     by_expiry: BTreeSet<(Duration, GrantId)>,
-    /// The grants that are in doubt: the name or its inode may have changed.
     doubted: BTreeSet<GrantId>,
     /// By thread id: the last reply to that thread, while it may be unprocessed.
     replies: HashMap<u32, Reply>,
@@ -117,7 +103,7 @@ impl NameGrants {
         NameGrants { lifetime, ..NameGrants::default() }
     }
 
-    /// Add a grant: the reply to this request will let the kernel cache the name. `None`: there are too many grants.
+    /// `None`: there are too many grants.
     pub fn add(&mut self, name: CachedName, requester: Requester) -> Option<GrantId> {
         if self.grants.len() >= GRANTS_MAX {
             return None;
@@ -127,10 +113,8 @@ impl NameGrants {
         Some(id)
     }
 
-    /// Add a grant for the new name `to` of a rename, with the expiry of the old name's grant `id`. The kernel keeps
-    /// the remaining cache time when it renames a name.
-    ///
-    /// `None`: the old grant has ended, has no expiry yet, or is for a name that does not exist.
+    /// Add a grant for the new name `to` of a rename, because the kernel keeps the remaining cache time when it renames
+    /// a name. `None`: the old grant has ended, has no expiry yet, or is for a name that does not exist.
     pub fn copy(&mut self, id: GrantId, to: &Location) -> Option<GrantId> {
         let grant = self.grants.get(&id)?;
         let Expiry::At(expires) = grant.expiry else { return None };
@@ -139,7 +123,6 @@ impl NameGrants {
         Some(copy)
     }
 
-    /// Let these grants end when the requester has processed the reply to its change, which removes or moves the names.
     pub fn end_with_reply(&mut self, ids: Vec<GrantId>, requester: Requester) {
         self.expect_reply(requester, Effect::Ends(ids));
     }
@@ -155,15 +138,14 @@ impl NameGrants {
         self.doubted.extend(ids);
     }
 
-    /// Mark the reply to a request as sent. `tid` and `arrived` identify the request.
     pub fn mark_sent(&mut self, tid: u32, arrived: Instant) {
         if let Some(reply) = self.replies.get_mut(&tid).filter(|reply| reply.requester.arrived == arrived) {
             reply.is_sent = true;
         }
     }
 
-    /// Apply the effect of the reply to this request, which its thread has processed. If the thread has sent a later
-    /// request meanwhile, the effect is applied already, and nothing happens.
+    /// The thread has processed the reply to this request. If it has sent a later request meanwhile, the effect is
+    /// applied already.
     pub fn apply_reply(&mut self, requester: Requester, now: Duration) {
         let Requester { thread, arrived } = requester;
         if self.replies.get(&thread.tid).is_some_and(|reply| reply.requester.arrived == arrived) {
@@ -171,8 +153,7 @@ impl NameGrants {
         }
     }
 
-    /// Apply the effect of the last reply to this thread. Must be called for each new request, which proves that the
-    /// thread has processed that reply, even if the reply is not marked as sent yet.
+    /// Must be called for each new request, even if the last reply is not marked as sent yet.
     pub fn apply_last_reply(&mut self, tid: u32, now: Duration) {
         match self.replies.remove(&tid).map(|reply| reply.effect) {
             Some(Effect::Caches(id)) => self.set_expiry(id, now + self.lifetime),
@@ -185,8 +166,7 @@ impl NameGrants {
         }
     }
 
-    /// Remove the grants that have expired. The kernel expires names only at the ticks of its timer, which can be late.
-    /// So this takes the time of the last tick, and not the present time.
+    /// `last_tick` is the time of the last tick of the kernel's timer, and not the present time.
     pub fn expire(&mut self, last_tick: Duration) {
         while let Some(&(_, id)) = self.by_expiry.first().filter(|(expires, _)| *expires <= last_tick) {
             self.by_expiry.pop_first();
@@ -204,8 +184,8 @@ impl NameGrants {
         id
     }
 
-    /// Record the reply that this thread is about to get. That overwrites no earlier reply to the thread, because
-    /// [`NameGrants::apply_last_reply`] has removed the earlier one when the present request arrived.
+    /// This overwrites no earlier reply: [`NameGrants::apply_last_reply`] has removed that when the present request
+    /// arrived.
     fn expect_reply(&mut self, requester: Requester, effect: Effect) {
         self.replies.insert(requester.thread.tid, Reply { requester, is_sent: false, effect });
     }
@@ -225,12 +205,10 @@ impl NameGrants {
         self.grants.get(&id).map(|grant| &grant.name)
     }
 
-    /// Whether the grant's reply may be unprocessed, so that its cache time has not begun.
     pub fn is_unprocessed(&self, id: GrantId) -> bool {
         self.grants.get(&id).is_some_and(|grant| grant.expiry == Expiry::Unknown)
     }
 
-    /// Whether nothing is left to track: no grant, and no reply that may be unprocessed.
     pub fn is_empty(&self) -> bool {
         self.grants.is_empty() && self.replies.is_empty()
     }
@@ -256,15 +234,13 @@ impl NameGrants {
         self.by_inode.range((ino, GrantId::MIN)..=(ino, GrantId::MAX)).map(|(_, id)| *id).collect()
     }
 
-    /// The grants of this inode under other names than `at`.
     pub fn elsewhere(&self, ino: Ino, at: &Location) -> Vec<GrantId> {
         let mut ids = self.of_inode(ino);
         ids.retain(|id| self.get(*id).is_some_and(|name| name.at != *at));
         ids
     }
 
-    /// The threads whose reply was sent, but may be unprocessed. A reply counts only if it begins or ends a grant for
-    /// which `is_wanted` returns true.
+    /// The threads whose reply about a wanted grant was sent, but may be unprocessed.
     pub fn awaiting_proof(&self, is_wanted: impl Fn(&GrantId) -> bool) -> Vec<Requester> {
         let is_about_wanted = |reply: &&Reply| match &reply.effect {
             Effect::Caches(id) => is_wanted(id),

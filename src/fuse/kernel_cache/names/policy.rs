@@ -1,8 +1,7 @@
 //! Which names the kernel should cache.
 //!
-//! A cached name saves lookups. But the mount cannot make the kernel drop the name. So if another client renames or
-//! removes it, that change must *wait for the name*: it completes only when the name has expired, up to 50 ms later.
-//! The kernel therefore gets to cache only names that are in repeated use, and that other clients are unlikely to
+//! A cached name saves lookups. But another client's change of the name must wait until it has expired, up to 50 ms
+//! later. So the kernel gets to cache only names that are in repeated use, and that other clients are unlikely to
 //! change.
 
 use super::grants::CachedName;
@@ -21,19 +20,13 @@ const CONTENDED_TIME: Duration = Duration::from_secs(60);
 /// 2 % of the time waiting: twice 50 ms in 5 s.
 const PAUSE_TIME: Duration = Duration::from_secs(5);
 
-/// Remembers recent lookups and changes, to cache only names that are in use and that no other client changes.
 #[derive(Default)]
 pub struct Policy {
-    /// The names that were looked up within [`REUSE_TIME`], each as a hash of the parent and the name. A collision only
-    /// makes a name seem reused.
+    /// Hashes of the parent and the name. A collision only makes a name seem reused.
     looked_up: Expiring<u64, ()>,
-    /// The inodes that other clients have changed within [`QUIET_TIME`].
     changed_by_others: Expiring<Ino, ()>,
-    /// The directories in which a change has had to wait for a name.
     contended: Expiring<Ino, ()>,
-    /// When the last wait for a name ended.
     last_wait_end: Option<Instant>,
-    /// Until this time, no name at all is cached.
     paused_until: Option<Instant>,
 }
 
@@ -58,7 +51,6 @@ impl Policy {
         self.paused_until.is_some_and(|until| now < until)
     }
 
-    /// Whether a change in this directory has had to wait for a name within [`CONTENDED_TIME`].
     pub fn is_contended(&self, directory: Ino, now: Instant) -> bool {
         self.contended.get_at(&directory, now).is_some()
     }
@@ -67,13 +59,12 @@ impl Policy {
         self.changed_by_others.insert(ino, (), now + QUIET_TIME);
     }
 
-    /// Cache no name in this directory for [`CONTENDED_TIME`].
     pub(crate) fn mark_contended(&mut self, directory: Ino, now: Instant) {
         self.contended.insert(directory, (), now + CONTENDED_TIME);
     }
 
-    /// Record that a change, or a request of the kernel, has been waiting for a name from `begun` until `now`. A second
-    /// wait within [`PAUSE_TIME`] after the first pauses all caching. Waits that overlap count as one.
+    /// A change, or a request of the kernel, has been waiting for a name from `begun` until `now`. Waits that overlap
+    /// count as one.
     pub(crate) fn count_wait(&mut self, begun: Instant, now: Instant) {
         let is_second_wait = self.last_wait_end.is_some_and(|last_end| {
             let overlaps_last = begun <= last_end;

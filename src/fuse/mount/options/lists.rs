@@ -10,8 +10,7 @@
 //!
 //! Any other option is probably misspelt, and is refused.
 
-/// The options that `MountOptions::set` applies. The list serves to recognize them, and to suggest one for a misspelt
-/// option.
+/// The options that `MountOptions::set` applies.
 const APPLIED: [&str; 40] = [
     "ro",
     "rw",
@@ -55,8 +54,7 @@ const APPLIED: [&str; 40] = [
     "nofail",
 ];
 
-/// Options that are ignored without a warning. Each string is a list of names with spaces between them, and its comment
-/// says why they need no action.
+/// Each string is a list of names, and its comment says why they need no action.
 const IGNORED: &[&str] = &[
     // handled by mount(8) and at boot
     "defaults auto noauto fail user nouser users nousers owner noowner group nogroup remount silent loud helper \
@@ -81,7 +79,7 @@ const IGNORED: &[&str] = &[
 /// The prefixes of comments and of options for other programs, which are ignored too.
 const IGNORED_PREFIXES: [&str; 4] = ["x-", "X-", "comment=", "user="];
 
-/// Options of other file systems that have no effect here: the reason that is logged, and the names that it applies to.
+/// The reason that is logged, and the names that it applies to.
 pub(super) const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("access times change only when they are set", "atime diratime norelatime strictatime lazytime noiversion"),
     (
@@ -130,8 +128,7 @@ pub(super) const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ),
 ];
 
-/// Options of other file systems that restrict access there: the reason for the refusal with its advice, and the names
-/// that it applies to.
+/// The reason for the refusal, and the names that it applies to.
 pub(super) const REFUSED: &[(&str, &str)] = &[
     (
         "owners and modes are the same on all mounts; remove the option, and use chown, chmod or setfacl",
@@ -147,25 +144,22 @@ pub(super) fn is_known(option: &str) -> bool {
     is_ignored(option) || known().any(|known| known == key(option))
 }
 
-/// Whether a list of names, separated by spaces, has this option.
 pub(super) fn has(list: &str, option: &str) -> bool {
     list.split(' ').any(|name| name == key(option))
 }
 
-/// The names of the options in all lists.
 pub(super) fn known() -> impl Iterator<Item = &'static str> {
     let lists = IGNORED.iter().chain(WITHOUT_EFFECT.iter().chain(REFUSED).map(|(_, list)| list));
     APPLIED.into_iter().chain(lists.flat_map(|list| list.split(' ')))
 }
 
-/// Whether this option is accepted silently. That includes the empty option, as between the commas of `ro,,hard`.
+/// The empty option, as in `ro,,hard`, is ignored too.
 pub(super) fn is_ignored(option: &str) -> bool {
     option.is_empty()
         || IGNORED.iter().any(|list| has(list, option))
         || IGNORED_PREFIXES.iter().any(|prefix| option.starts_with(prefix))
 }
 
-/// The name of an option, without its value.
 pub(super) fn key(option: &str) -> &str {
     option.split_once('=').map_or(option, |(key, _)| key)
 }

@@ -1,7 +1,4 @@
 //! Mount options: the argument of `-o`, as in fstab and mount(8).
-//!
-//! [`settings`] has the values that a mount uses. [`parse`] sets them from the text, and [`lists`] says which names it
-//! accepts.
 
 mod lists;
 mod parse;

@@ -8,17 +8,13 @@ use keelfs_proxy::Freshness;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
-/// The limits of `timeout=`.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
-/// The smallest value of `max_write=`: a page.
 const WRITE_BYTES_MIN: u32 = 4096;
-/// The smallest value of `memory=`.
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
 /// The unit of `retry=` without a unit, as in nfs(5).
 const RETRY_UNIT: Duration = Duration::from_secs(60);
 
-/// An invalid mount option.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadOption {
     #[error("unknown mount option '{option}'{}", suggestion(option))]
@@ -29,11 +25,9 @@ pub enum BadOption {
     Refused { option: String, why: &'static str },
 }
 
-/// The end of the error for an unknown option: a known option that is spelt almost the same, or else a list of the most
-/// important ones.
 fn suggestion(option: &str) -> String {
     let distances = known().map(|known| (strsim::osa_distance(key(option), known), known));
-    // The distance counts typing errors. Tolerate one, and one more for every five characters of the name.
+    // Tolerate one typing error, and one more for every five characters of the name.
     let distance_max = 1 + key(option).len() / 5;
     match distances.min_by_key(|(distance, _)| *distance) {
         Some((distance, known)) if distance <= distance_max => format!("; did you mean '{known}'?"),
@@ -55,14 +49,13 @@ pub fn split(text: &str) -> Vec<String> {
     text.split(at_comma).filter(|option| !option.is_empty()).map(str::to_owned).collect()
 }
 
-/// Whether the options have `dirsync`, or a `sync` that no later `async` cancels.
 fn asks_for_sync(options: &[impl AsRef<str>]) -> bool {
     let options = || options.iter().map(AsRef::as_ref);
     let last_choice = options().rfind(|option| matches!(*option, "sync" | "async"));
     last_choice == Some("sync") || options().any(|option| option == "dirsync")
 }
 
-/// The order in which options are applied. Later ones override earlier ones.
+/// Later ranks override earlier ones.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Allow,
@@ -70,11 +63,10 @@ enum Rank {
 }
 
 impl MountOptions {
-    /// Apply options, of which a later one overrides an earlier one. The options `allow_*` are an exception, because
-    /// mount(8) may change the order: `nosuid` and `nodev` override `allow_suid` and `allow_dev` wherever they stand.
-    /// `noallow_other` overrides `allow_other` in the same way.
+    /// A later option overrides an earlier one. But `nosuid`, `nodev` and `noallow_other` override their `allow_*`
+    /// wherever they stand, because mount(8) may change the order.
     pub fn take(&mut self, options: &[impl AsRef<str>]) -> Result<(), BadOption> {
-        // `write-behind` contradicts `sync` and `dirsync`, so look for these before they are dropped as ignored.
+        // Look for `sync` and `dirsync` before they are dropped as ignored.
         let is_synchronous = asks_for_sync(options);
 
         let mut options: Vec<&str> = options.iter().map(AsRef::as_ref).filter(|option| !is_ignored(option)).collect();
@@ -102,7 +94,6 @@ impl MountOptions {
         self.take(&known)
     }
 
-    /// Apply one option that is not ignored.
     fn set(&mut self, option: &str) -> Result<(), BadOption> {
         if let Some((why, _)) = REFUSED.iter().find(|(_, options)| has(options, option)) {
             return Err(BadOption::Refused { option: option.to_owned(), why });
@@ -112,7 +103,7 @@ impl MountOptions {
             return Ok(());
         }
         let applied = self.set_flag(option).or_else(|_| {
-            // An option that lacks its value gets the empty one, so that the error says which value is expected.
+            // A missing value counts as empty, so that the error says which value is expected.
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
             self.set_value(name, value)
         });
@@ -122,7 +113,6 @@ impl MountOptions {
         })
     }
 
-    /// Apply an option without a value.
     fn set_flag(&mut self, option: &str) -> Result<(), SetError> {
         match option {
             "ro" | "rw" => self.read_only = option == "ro",
@@ -149,7 +139,6 @@ impl MountOptions {
         Ok(())
     }
 
-    /// Apply the option `name=value`.
     fn set_value(&mut self, name: &str, value: &str) -> Result<(), SetError> {
         use SetError::Expected;
         match (name, value) {
@@ -185,7 +174,7 @@ impl MountOptions {
             }
             ("metrics", _) => {
                 let expected = Expected("an address or a known host name, and a port, as in metrics=127.0.0.1:9700");
-                // If the name has several addresses, prefer one of IPv4: its key `false` is less than `true`.
+                // Prefer an address of IPv4.
                 let found = value.to_socket_addrs().ok().and_then(|found| found.min_by_key(SocketAddr::is_ipv6));
                 self.metrics = Some(found.ok_or(expected)?);
             }
@@ -201,10 +190,9 @@ impl MountOptions {
     }
 }
 
-/// Why an option could not be applied.
 enum SetError {
     UnknownOption,
-    /// The value is invalid. The text describes a valid one.
+    /// The text describes a valid value.
     Expected(&'static str),
 }
 

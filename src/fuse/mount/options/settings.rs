@@ -9,7 +9,7 @@ use std::time::Duration;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountOptions {
-    /// The source of the mount, which is the first column of `df`.
+    /// The first column of `df`.
     pub source: String,
     /// Users other than the mounting one may use the mount. For users other than root, `/etc/fuse.conf` must permit
     /// this option.
@@ -23,9 +23,7 @@ pub struct MountOptions {
     pub devices: bool,
     /// Setuid and setgid bits and file capabilities have an effect when a program is executed.
     pub setuid: bool,
-    /// Programs can be executed.
     pub execute: bool,
-    /// Symbolic links are followed.
     pub follow_links: bool,
     /// `context=…` and the like, for SELinux.
     pub labels: Vec<String>,
@@ -36,13 +34,10 @@ pub struct MountOptions {
     pub hard: bool,
     /// Another mount of this machine may show the same files: the option `nosharecache`.
     pub may_overlap: bool,
-    /// The mount restarts the containers that have lost a lock or unsent changes, for example in an outage. It does the
-    /// same for the services that the administrator has listed. docs/outages.md has the exact rules.
+    /// The mount restarts the containers and listed services that have lost a lock or unsent changes (docs/outages.md).
     pub restart: bool,
-    /// What reads may return. [`Freshness::Nearest`] works without a majority, but may be stale.
-    /// [`Freshness::Confirmed`] asks a majority each time.
     pub freshness: Freshness,
-    /// The size of the mount's cache of names, attributes and contents, in bytes.
+    /// The size of the mount's cache.
     pub memory_bytes: u64,
     /// The kernel's page cache serves files that are open only for reading.
     pub pages: bool,
@@ -53,11 +48,9 @@ pub struct MountOptions {
     pub write_behind: Option<Duration>,
     /// The attributes `user.keelfs.*` can only be read.
     pub read_only_attributes: bool,
-    /// Who may enter `.snapshots`.
     pub snapshots: SnapshotAccess,
-    /// The largest write request, in bytes. The kernel splits larger writes.
+    /// The kernel splits larger writes.
     pub write_bytes_max: u32,
-    /// What to do if no node responds while the mount is being made.
     pub retry: Retry,
     /// Where the process serves metrics, and the file with the password for them.
     pub metrics: Option<SocketAddr>,
@@ -77,7 +70,7 @@ pub enum SnapshotAccess {
     Root,
 }
 
-/// How long a mount is retried, and whether in the background: `retry=`, `bg` and `fg` of nfs(5).
+/// What to do if no node responds while the mount is being made: `retry=`, `bg` and `fg` of nfs(5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retry {
     /// `None`: the default, which differs between foreground and background.

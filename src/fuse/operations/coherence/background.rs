@@ -22,14 +22,13 @@ const FILE_PAUSE: Duration = Duration::from_millis(10);
 const QUERY_TIME: Duration = Duration::from_secs(10);
 
 impl Mounted {
-    /// Check the files with pages until the mount has `ended`.
     pub async fn keep_pages_current(self: Arc<Self>, ended: impl Future) {
         // This proxy has no cache, so its queries neither ask for a lease nor count as a use of one.
         let uncached = self.proxy.sibling();
         let check_in_rounds = async {
             loop {
                 sleep(ROUND_PAUSE).await;
-                // An *alias* is a file in a snapshot, which never changes.
+                // A file in a snapshot never changes.
                 for ino in self.files.overlay().files_with_pages().into_iter().filter(|ino| !is_alias(*ino)) {
                     self.check_pages(ino, &uncached).await;
                 }
@@ -47,7 +46,6 @@ impl Mounted {
         // The answer may show a write of this mount that is still in flight. The pause lets that write be recorded, so
         // that it is not taken for another client's.
         sleep(FILE_PAUSE).await;
-        // After a failure, the next round tries again.
         let Ok(found) = answer.and_then(ask::typed) else { return };
 
         let arrived = Instant::now();

@@ -1,12 +1,5 @@
-//! Lowers the kernel's size of a file that has shrunk, before the caller seeks to its end or reads its pages.
-//!
-//! For `lseek(SEEK_END)`, the kernel asks for the attributes, but then uses the size in its own [*copy*](super) of
-//! them. It discards the reply if anything else has updated the copy since the request began. The mount can raise the
-//! size by a notification, but only a reply can lower it.
-//!
-//! So after another machine has truncated a file from 200 to 100 bytes, `lseek` here could still return 200. To prevent
-//! that, the mount makes a *refresh* before it replies: a thread of the mount, the
-//! [refresher](crate::kernel_cache::refresher), calls `statx` on the file until the kernel has accepted a reply.
+//! Lowers the kernel's size of a file that has shrunk, by a [refresh](crate::kernel_cache::refresher), before the
+//! caller seeks to its end or reads its pages.
 
 use super::update::POLL_PAUSE;
 use crate::kernel_cache::inode::{Caller, KernelInode};
@@ -18,7 +11,6 @@ use fuser::Errno;
 use keelfs_fs::Ino;
 use tokio::time::{sleep, sleep_until};
 
-/// Whether a refresh must drop the file's cached pages first.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OutdatedPages {
     None,
@@ -26,8 +18,7 @@ enum OutdatedPages {
 }
 
 impl Call {
-    /// Have the refresher lower the kernel's size of a file that has shrunk, and that the caller has open. If the
-    /// refresher fails, only the reply to the caller can lower the size.
+    /// The caller must have the file open. If the refresher fails, only the reply to the caller can lower the size.
     pub async fn lower_size(&self, ino: Ino) -> Result<(), Errno> {
         let Some(file) = self.find_callers_descriptor(ino).await else {
             let message = "a file that has just shrunk may seem longer, because this mount cannot see the caller's descriptors in \
@@ -37,15 +28,12 @@ impl Call {
         };
 
         self.wait_for_replies_with_larger_size(ino).await;
-        // A refresh makes the kernel discard the replies that other threads have yet to process. But some replies are
-        // *protected*: they bring a value, such as a new mode, that no notification can bring. So wait for those
-        // replies, and then take the lock for updates of the copy. `None`: the kernel does not know the inode.
+        // A refresh makes the kernel discard the replies in flight.
         let Some(lock) = self.lock_after_protected(ino).await else { return Ok(()) };
         self.wait_for_updates_by_others(ino).await;
 
-        // The refresher's `statx` is answered with these attributes. Read them only now, because this mount may have
-        // changed the file during the waits. The kernel would accept outdated attributes, because the `statx` begins
-        // after that change.
+        // Read the attributes only now, because this mount may have changed the file during the waits. The kernel would
+        // accept outdated ones, because the refresher's `statx` begins after that change.
         let found = self.attributes(ino).await?;
         if let Some(pages) = self.inodes().note_attributes_then(&found, begin_refresh_if_needed) {
             let caller = self.caller();
@@ -54,23 +42,21 @@ impl Call {
         Ok(())
     }
 
-    /// The refresher reaches the file through a descriptor of the caller.
     async fn find_callers_descriptor(&self, ino: Ino) -> Option<FileDescriptors> {
         let mounted = self.mounted.clone();
         let tid = self.tid;
         tokio::task::spawn_blocking(move || mounted.kernel.refresher()?.find(tid, ino)).await.ok()?
     }
 
-    /// The kernel never discards the reply to a change of attributes, such as `chmod`. So wait while another thread has
-    /// yet to process such a reply with the old, larger size. Otherwise that size would come back after the refresh.
+    /// An unconditional reply in flight would bring the larger size back after the refresh.
     async fn wait_for_replies_with_larger_size(&self, ino: Ino) {
         while self.inodes().with(ino, |inode| inode.would_lose_shrinking(self.caller())) == Some(true) {
             sleep(POLL_PAUSE).await;
         }
     }
 
-    /// The writes and unlinks of other threads update the copy when they are processed. That would make the kernel
-    /// discard the replies to the refresher, or raise the size again.
+    /// The writes and unlinks of other threads would make the kernel discard the replies to the refresher, or raise the
+    /// size again.
     async fn wait_for_updates_by_others(&self, ino: Ino) {
         let until = self.inodes().and_then(ino, |inode| {
             let needs_refresh = inode.may_seem_longer();
@@ -82,7 +68,7 @@ impl Call {
     }
 }
 
-/// Record the start of a refresh, unless the kernel has got the smaller size meanwhile.
+/// The kernel may have got the smaller size meanwhile.
 fn begin_refresh_if_needed(inode: &mut KernelInode) -> Option<OutdatedPages> {
     if !inode.may_seem_longer() {
         return None;
@@ -91,7 +77,7 @@ fn begin_refresh_if_needed(inode: &mut KernelInode) -> Option<OutdatedPages> {
     Some(if has_outdated_pages { OutdatedPages::MustBeDropped } else { OutdatedPages::None })
 }
 
-/// Run a refresh that [`begin_refresh_if_needed`] has begun, and record its outcome. Blocks.
+/// Blocks.
 fn refresh(mounted: &Mounted, ino: Ino, file: FileDescriptors, pages: OutdatedPages, caller: Caller) {
     if pages == OutdatedPages::MustBeDropped {
         let from_offset = 0;

@@ -1,12 +1,4 @@
 //! Reads and changes the attributes of an inode, as for `stat` and `chmod`.
-//!
-//! The kernel keeps its own copy of an inode's attributes. It asks for the attributes before it seeks to the end of a
-//! file, reads cached pages, or searches a directory. The reply normally updates the copy, and the kernel then goes on
-//! with the copy and with its cached pages and names.
-//!
-//! But the kernel *discards* the reply if anything else, such as a write, has updated the copy since the request began.
-//! So a correct reply is not enough: the mount also corrects the kernel's caches before it replies
-//! ([`coherence`](crate::operations::coherence)).
 
 use super::handle::reads_pages;
 use crate::kernel_cache::inode::{Caller, Purpose};
@@ -16,15 +8,13 @@ use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange};
 
-/// The reply to a request for attributes, or to a change of them.
 pub struct Reported {
     pub attributes: Attributes,
     pub caller: Caller,
 }
 
 impl Call {
-    /// The attributes of an inode, for a reply. `handle`: the kernel is about to use the size or the pages of this open
-    /// file.
+    /// `handle`: the kernel is about to use the size or the pages of this open file.
     pub async fn get_attributes(&self, ino: Ino, handle: Option<u64>) -> Result<Reported, Errno> {
         let purpose = match handle {
             None => Purpose::Unknown,
@@ -43,8 +33,7 @@ impl Call {
         if handle.is_some() {
             self.lower_size_if_shrunk(ino, &found).await?;
         }
-        // After a reply about a directory, the kernel may end the directory's watches, or use the names that it has
-        // cached there. Both waits return at once for other kinds of inodes.
+        // After a reply about a directory, the kernel may end its watches, or use the names that it has cached there.
         self.wait_for_events_of_removed_directory(ino, &found).await;
         self.wait_until_names_are_current(&found).await;
 
@@ -53,8 +42,6 @@ impl Call {
         Ok(Reported { attributes, caller: self.caller() })
     }
 
-    /// For a seek or a read, the kernel uses the size that it has stored, and it may discard the reply instead of
-    /// storing the new size. So if the file has shrunk, lower the stored size before the reply.
     async fn lower_size_if_shrunk(&self, ino: Ino, found: &Attributes) -> Result<(), Errno> {
         let kernel_size_may_be_larger = self.inodes().note_attributes_then(found, |inode| inode.may_seem_longer());
         if kernel_size_may_be_larger {
@@ -64,9 +51,8 @@ impl Call {
         Ok(())
     }
 
-    /// With the mount option `notify`, the mount replays the changes of other mounts to raise inotify events. The
-    /// kernel ends the watches of a directory as soon as a reply shows that it has no links. So if another mount has
-    /// removed this directory, first wait until the events for the removal of its entries are raised.
+    /// The kernel ends the watches of a directory as soon as a reply shows that it has no links, so the replay must
+    /// first raise the events for its entries.
     async fn wait_for_events_of_removed_directory(&self, ino: Ino, found: &Attributes) {
         let is_removed_directory = found.kind == FileKind::Directory && found.nlink == 0;
         if is_removed_directory && !self.handles().is_removed_here(ino) {
@@ -74,8 +60,7 @@ impl Call {
         }
     }
 
-    /// Submit the changes, and prepare the kernel for the reply. [`Call::set_attributes`] calls this after it has
-    /// checked the caller's rights, and has dealt with the set-ID bits.
+    /// [`Call::set_attributes`] has already checked the caller's rights, and dealt with the set-ID bits.
     pub async fn change_attributes(
         &self,
         ino: Ino,
@@ -91,8 +76,8 @@ impl Call {
         {
             return self.skip_truncation(ino, size).await;
         }
-        // If the caller sets the modification time, write dirty pages back first, or their write-back would set it
-        // again. This is skipped for a truncation, during which the kernel writes no pages back.
+        // A later write-back would set the modification time again. During a truncation, the kernel writes no pages
+        // back.
         if size.is_none() && matches!(changes.mtime, Some(TimeChange::To(_))) {
             self.write_back_pages(ino).await;
         }
@@ -105,17 +90,10 @@ impl Call {
         match size {
             None => {
                 self.inodes().with(ino, |inode| inode.note_own_setattr(&attributes, &changes));
-                // The kernel never discards the reply to a change of attributes. The reply takes effect only when the
-                // calling thread runs again, so its size could replace a newer one. Two measures prevent that:
-                //
-                // * This reply has the newest attributes that the mount has seen.
-                // * Later replies with a larger size wait for `PROCESS_TIME`, within which the thread should have run.
                 let newest = self.before_unconditional_reply(attributes, PROCESS_TIME).await;
                 Ok(newest)
             }
             Some(size) => {
-                // The overlay remembers recent writes, and copies their bytes into older pages that the kernel writes
-                // back. It must forget the writes beyond the new end, or truncated bytes could return.
                 self.mounted.files.overlay().cleared(ino, size..u64::MAX, attributes.version);
                 self.prepare_truncation_reply(&attributes).await;
                 Ok(attributes)

@@ -15,16 +15,14 @@ impl Call {
     /// The capacity of the cluster's disks, the usage by all files, and what quotas leave at this inode.
     pub async fn capacity(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {
         let query_error = |failure| of_failure(&failure, CallKind::Query);
-        // `.snapshots` and the inodes in it have made-up numbers, their *aliases*. For these, report the quotas of the
-        // directory whose `.snapshots` was `entered`.
+        // In `.snapshots`, report the quotas of the directory whose `.snapshots` was entered.
         let ino = self.handles().alias(ino).map_or(ino, |alias| alias.entered);
         let space = self.space(ino).await.map_err(query_error)?;
         let capacity = self.proxy().capacity(self.deadline).await.map_err(query_error)?;
         Ok((capacity, space))
     }
 
-    /// If no answer that is certainly current arrives within [`STATFS_TIME`], `peek` lets the connected node answer
-    /// from its own state, which may be stale. So `df` still works on a cluster that has failed.
+    /// After [`STATFS_TIME`], the connected node answers from its own state, which may be stale.
     async fn space(&self, ino: Ino) -> Result<Space, Failure> {
         let query = ask::space(ino).query;
         let soon = self.deadline.min(Instant::now() + STATFS_TIME);

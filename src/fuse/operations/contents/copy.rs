@@ -16,19 +16,15 @@ use keelfs_proxy::ask::Copied;
 /// The most bytes that the reply to `copy_file_range` can report: its count has 32 bits. Rounded down to whole pages.
 const COPY_BYTES_MAX: u64 = !4095u32 as u64;
 
-/// How a range is copied.
 enum CopyMethod {
-    /// By the command `CopyRange`.
     InCluster,
-    /// By a queued write of these bytes, which the mount has read from the source.
+    /// A queued write of these bytes of the source.
     Write(Bytes),
 }
 
 impl Call {
-    /// `copy_file_range(2)`. Returns the number of copied bytes. If it is less than `length`, the caller continues with
-    /// another call.
+    /// Returns the number of copied bytes. If it is less than `length`, the caller continues with another call.
     pub async fn copy(&self, from: Position, to: Position, to_handle: u64, length: u64) -> Result<u32, Errno> {
-        // The source may be in `.snapshots`, where the kernel has other inode numbers than the cluster.
         let from = Position { ino: self.cluster_ino(from.ino), ..from };
         let Copied(bytes) = match self.choose_copy_method(from, to, length).await? {
             CopyMethod::Write(data) if data.is_empty() => return Ok(0),
@@ -49,14 +45,12 @@ impl Call {
             }
         };
         // With the reply, the kernel raises its size of the target to the end of the copied bytes, if there are any.
-        // Bring its cache up to date for that. `None`: the reply to `CopyRange` has no attributes to pass on.
         let min_size = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
         self.prepare_change_reply(to.ino, None, min_size).await;
         self.sync_if_synchronous(to.ino, to_handle).await?;
         u32::try_from(bytes).map_err(|_| Errno::EIO)
     }
 
-    /// Choose a write if it can replace the copy, and then read its bytes.
     async fn choose_copy_method(&self, from: Position, to: Position, length: u64) -> Result<CopyMethod, Errno> {
         let is_same_file = from.ino == to.ino;
         if !self.mounted.writes_behind() || is_same_file {

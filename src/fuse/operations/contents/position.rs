@@ -4,27 +4,23 @@ use crate::files::overlay::{Overlay, PendingWrite};
 use keelfs_fs::Ino;
 use std::sync::Arc;
 
-/// A position in a file.
 #[derive(Clone, Copy, Debug)]
 pub struct Position {
     pub ino: Ino,
     pub offset: u64,
 }
 
-/// Where a write goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteAt {
-    /// An ordinary write, at this offset.
     At(u64),
-    /// An append. The kernel's offset is not used, because another mount may have changed the size of the file.
+    /// An append.
     End,
-    /// A *write-back*: the kernel saves pages of a mapping, which begin at this offset.
+    /// A write-back.
     Pages(u64),
 }
 
 impl WriteAt {
-    /// Where a write request of the kernel goes. `is_write_back`: it contains pages of a mapping. Those belong at their
-    /// offset even if the file is open with `O_APPEND`.
+    /// Pages of a mapping belong at their offset even if the file is open with `O_APPEND`.
     pub fn of(offset: u64, open_flags: i32, is_write_back: bool) -> WriteAt {
         if is_write_back {
             WriteAt::Pages(offset)
@@ -35,13 +31,12 @@ impl WriteAt {
         }
     }
 
-    /// Put the write into the file's queue in the [overlay](crate::files::overlay), so that a write and a write-back
-    /// that overlap are sent one after the other. Must be called in the order in which the requests have arrived.
+    /// Put the write into the file's queue in the [overlay](crate::files::overlay). Must be called in the order in
+    /// which the requests have arrived.
     pub fn register(self, overlay: &Arc<Overlay>, ino: Ino, length: usize) -> PendingWrite {
         let range = |offset: u64| offset..offset.saturating_add(length as u64);
         match self {
             WriteAt::At(offset) => overlay.write_arrived(ino, Some(range(offset))),
-            // The range of an append is not known yet, so it counts as overlapping every page.
             WriteAt::End => overlay.write_arrived(ino, None),
             WriteAt::Pages(offset) => overlay.write_back_arrived(ino, range(offset)),
         }

@@ -1,8 +1,7 @@
 //! Reads of a file, into a buffer of the caller or into the kernel's page cache.
 //!
-//! If a read of pages is *short*, which means that it returns fewer bytes than requested, the kernel lowers its size of
-//! the file to the end of those bytes. That size is wrong if the file has grown since the bytes were read. So the mount
-//! then reads them again.
+//! After a short read, the kernel lowers its size of the file. That size is wrong if the file has grown since the bytes
+//! were read, so the mount then reads them again.
 
 use super::position::Position;
 use crate::abi::errno::{CallKind, of_failure};
@@ -14,14 +13,11 @@ use fuser::Errno;
 use keelfs_fs::Ino;
 use keelfs_proxy::{Failure, Freshness};
 
-/// How often pages are read at most, if the file grows each time before the reply is sent. A file may grow without
-/// pause, so the last try is returned even if it is outgrown too. The kernel's size may then be too low until the
-/// kernel next gets the attributes.
+/// A file may grow without pause, so the last try is returned even if it is outgrown too. The kernel's size may then be
+/// too low until the kernel next gets the attributes.
 const PAGE_READ_TRIES: u32 = 3;
 
 impl Call {
-    /// Read from a file. `page_read`: set if the bytes go into the kernel's page cache instead of a buffer of the
-    /// caller.
     pub async fn read(
         &self,
         from: Position,
@@ -37,9 +33,7 @@ impl Call {
         read.map_err(|failure| self.report_failed_read(from.ino, handle, &failure))
     }
 
-    /// Read into a buffer of the caller.
     async fn read_direct(&self, from: Position, length: u32) -> Result<Bytes, Failure> {
-        // For a file in `.snapshots`, the kernel has another inode number than the cluster.
         let file = self.cluster_ino(from.ino);
         match self.mounted.options.freshness {
             Freshness::Linearizable => self.proxy().read(file, from.offset, length, self.deadline).await,
@@ -50,7 +44,6 @@ impl Call {
         }
     }
 
-    /// Read into the kernel's page cache.
     async fn read_pages(
         &self,
         from: Position,
@@ -59,15 +52,13 @@ impl Call {
         page_read: &PageRead,
     ) -> Result<Bytes, Failure> {
         let Position { ino, offset } = from;
-        // The read may come from a memory mapping. Record the processes that may store in these pages, so that the
-        // mount can refuse to write the pages back if one of those processes loses a lock.
+        // The pages must not be written back if one of their mappers loses a lock.
         self.record_caller_and_openers_as_mappers(ino, handle).await;
 
         let file = self.cluster_ino(ino);
         let freshness = self.mounted.options.freshness;
         let mut tries = 0;
         loop {
-            // `head` has the version and the size that the file had when these bytes were read.
             let (head, bytes) = self.proxy().read_as(file, offset, length, freshness, self.deadline).await?;
             tries += 1;
             let is_short = bytes.len() < length as usize;
@@ -77,16 +68,12 @@ impl Call {
                     continue;
                 }
             }
-            // Record that the pages now contain all writes up to this version, to tell later whether they are outdated.
             page_read.completed(u64::from(length), &bytes, head.version);
             return Ok(bytes);
         }
     }
 
-    /// The error number for the caller.
-    ///
-    /// The cluster deletes an open file without a name when the session that opened the file ends. If that is why the
-    /// read has failed, this also records that the caller has lost its changes.
+    /// The cluster deletes an open orphan when the session that opened it ends. The caller has then lost its changes.
     fn report_failed_read(&self, ino: Ino, handle: u64, failure: &Failure) -> Errno {
         let errno = of_failure(failure, CallKind::Query);
         self.record_loss_if_deleted(ino, handle, errno);

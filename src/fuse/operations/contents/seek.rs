@@ -6,13 +6,12 @@ use keelfs_fs::{Attributes, HOLE_BLOCK_BYTES, Ino};
 use keelfs_proxy::ask;
 
 impl Call {
-    /// `lseek(2)` with `SEEK_DATA` or `SEEK_HOLE`: the next offset, from `offset` on, that is in data or in a hole.
-    /// `ENXIO` if there is none. Only a whole block of [`HOLE_BLOCK_BYTES`] without data counts as a hole.
+    /// `lseek(2)` with `SEEK_DATA` or `SEEK_HOLE`. Only a whole block of [`HOLE_BLOCK_BYTES`] without data counts as a
+    /// hole.
     pub async fn seek(&self, ino: Ino, offset: i64, whence: i32) -> Result<i64, Errno> {
         let offset = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
         let Attributes { size, allocated, .. } = self.attributes(ino).await?;
-        // `allocated` counts the bytes of data, so a larger size means that the file has holes. A program may have
-        // filled a hole through a mapping, which the cluster learns only when the kernel writes the pages back.
+        // A program may have filled a hole through a mapping, which the cluster learns only from a write-back.
         if allocated < size && !self.mounted.fencing.open_files().mappers(ino).is_empty() {
             self.write_back_pages(ino).await;
         }

@@ -27,8 +27,8 @@ impl Call {
         }
     }
 
-    /// Answer such a truncation without changing the file. The kernel ignores the result of its own truncation. But the
-    /// request may be a program's after all, so it succeeds only if the file has that size.
+    /// The kernel ignores the result of its own truncation. But the request may be a program's after all, so it
+    /// succeeds only if the file has that size.
     pub(super) async fn skip_truncation(&self, ino: Ino, size: u64) -> Result<Attributes, Errno> {
         let found = self.attributes(ino).await?;
         if found.size != size {

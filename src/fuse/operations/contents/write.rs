@@ -3,10 +3,6 @@
 //! * A *direct* write bypasses the page cache. This is the usual `write(2)`.
 //! * A write *through pages* is a `write(2)` whose data the kernel has also copied into its page cache.
 //! * A [write-back](super::write_back) contains pages that programs have changed through a mapping.
-//!
-//! A write-back brings whole pages, which may be older than a direct write to the same range, and would undo that
-//! write. The [*overlay*](crate::files::overlay) prevents this. All three kinds first wait for their turn in its queue.
-//! It also remembers recent direct writes, and *lays them over* a write-back: it copies their bytes into the old pages.
 
 use super::handle::{reads_pages, syncs};
 use super::position::{Position, WriteAt};
@@ -18,11 +14,8 @@ use fuser::Errno;
 use keelfs_fs::{Attributes, Command, Ino, Reply};
 
 impl Call {
-    /// Write data, and return its length.
-    ///
-    /// `target` says where the data goes, and `assumed` where the kernel thinks that it goes. These can differ for an
-    /// append: the kernel assumes the offset 100, but another mount has extended the file to 150 bytes. `pending` is
-    /// this write's place in the overlay's queue, from [`WriteAt::register`].
+    /// `target` says where the data goes, and `assumed` where the kernel thinks that it goes. These differ for an
+    /// append to a file that another mount has extended. `pending` comes from [`WriteAt::register`].
     pub async fn write(
         &self,
         assumed: Position,
@@ -33,7 +26,6 @@ impl Call {
     ) -> Result<u32, Errno> {
         let ino = assumed.ino;
         let length = u32::try_from(data.len()).map_err(|_| Errno::EINVAL)?;
-        // A write and a write-back of the same range must not be in flight together.
         let turn = tokio::time::timeout_at(self.deadline.into(), pending.wait_in_queue()).await;
         turn.map_err(|_| NOT_APPLIED)?;
 
@@ -45,7 +37,6 @@ impl Call {
                 return Ok(length);
             }
         };
-        // A bit of the handle says whether the file was opened to use the page cache.
         if reads_pages(handle) {
             Box::pin(self.write_through_pages(assumed, handle, command, data)).await?;
         } else {
@@ -54,7 +45,6 @@ impl Call {
         Ok(length)
     }
 
-    /// A write that bypasses the page cache.
     async fn write_direct(
         &self,
         assumed: Position,
@@ -68,7 +58,6 @@ impl Call {
         let is_append = matches!(command, Command::Append { .. });
         let written: Attributes = typed(self.submit_through_handle(ino, handle, command, data.clone()).await?)?;
 
-        // The overlay needs to know where the data really went. An append has written the last bytes of the file.
         let real_offset = if is_append { written.size.saturating_sub(length) } else { assumed.offset };
         pending.completed(real_offset, written.version, written.size, data);
         // The kernel raises its size of the file to the end that it has assumed.
@@ -77,31 +66,26 @@ impl Call {
         Ok(())
     }
 
-    /// A write that the kernel has already copied into its pages (fs/fuse/file.c, `fuse_fill_write_pages`). The overlay
-    /// must not remember this write: laying it over a write-back would undo the stores that were made to the page
-    /// since.
+    /// The kernel has already copied this write into its pages (fs/fuse/file.c, `fuse_fill_write_pages`). The overlay
+    /// must not remember it: copying it into a write-back would undo later stores to the page.
     async fn write_through_pages(&self, at: Position, handle: u64, command: Command, data: Bytes) -> Result<(), Errno> {
         let Position { ino, offset } = at;
         let overlay = self.mounted.files.overlay();
         let end = offset.saturating_add(data.len() as u64);
-        // The kernel may keep a page locked until the reply to this write, as it does for a read of pages. Dropping
-        // that page would block on the lock, so the mount first waits for the registered reads. Register this write as
-        // one of them.
+        // The kernel may keep a page locked until the reply to this write, as it does for a page read. So register the
+        // write as one.
         let _locked_page = overlay.page_read_arrived(ino, offset);
         // The pages have the data already, although the write may fail. So they match no version of the file.
         self.inodes().with(ino, |inode| inode.mark_pages_outdated());
-        // The file has pages now, and may be mapped. A process that has lost a file lock must change nothing, not even
-        // through a mapping. So record who may have mapped the file: the mount can then refuse the write-back.
+        // The file has pages now, and may be mapped.
         self.record_caller_and_openers_as_mappers(ino, handle).await;
         let written: Attributes = typed(self.submit_through_handle(ino, handle, command, data).await?)?;
-        // Older writes to this range must not be laid over the new data either.
+        // Older writes to this range must not be copied over the new data either.
         overlay.cleared(ino, offset..end, written.version);
         self.prepare_paged_write_reply(&written, end).await;
         Ok(())
     }
 
-    /// Submit a change of an open file. The change fails if the locks that were taken through this handle have been
-    /// lost.
     pub(super) async fn submit_through_handle(
         &self,
         ino: Ino,
@@ -117,16 +101,13 @@ impl Call {
         changed
     }
 
-    /// `fsync(2)`: wait until the changes that write-behind has queued are durable. Fails if the caller may be syncing
-    /// queued changes that were lost. Without a handle, the caller syncs a directory.
+    /// Wait until the queued changes are durable. Fails if the caller may be syncing queued changes that were lost.
+    /// Without a handle, the caller syncs a directory.
     pub async fn sync(&self, ino: Ino, handle: Option<u64>) -> Result<(), Errno> {
-        // `None`: neither this mount nor an earlier one at the same mount point has used write-behind. Each change was
-        // then durable when its call returned.
+        // Without write-behind, each change was durable when its call returned.
         let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
         self.proxy().sync(self.deadline).await.map_err(|failure| of_failure(&failure, CallKind::Change))?;
-        // Queued changes may have been lost instead of sent. `fails_sync` decides by the caller's program whether a
-        // loss concerns the caller. A thread of the kernel, as for a loop device, has no program. Its sync fails if
-        // changes of the file were lost since the handle was opened.
+        // Queued changes may have been lost instead of sent.
         if let Some(handle) = handle {
             self.check_kernel_worker(ino, handle).await?;
         }
@@ -135,7 +116,6 @@ impl Call {
         if has_lost_changes { Err(Errno::EIO) } else { Ok(()) }
     }
 
-    /// Sync if the handle was opened with `O_SYNC` or `O_DSYNC`.
     pub(super) async fn sync_if_synchronous(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
         if syncs(handle) { self.sync(ino, Some(handle)).await } else { Ok(()) }
     }

@@ -1,11 +1,7 @@
 //! Writes back the pages that programs have changed through a shared mapping.
 //!
-//! For example, a program stores a byte in a mapped page, and exits. The kernel sends the page later, when no program
-//! may be left to get an error. So the mount retries after a transient failure, and logs a final failure.
-//!
-//! A page may be older than a `write(2)` to the same range, and must not undo that write. So the
-//! [*overlay*](crate::files::overlay) queues each write-back behind the earlier writes that overlap it, and supplies
-//! the written bytes that the pages lack.
+//! The kernel may send a page when no program is left to get an error. So the mount retries after a transient failure,
+//! and logs a final failure.
 //!
 //! Invariant: a write-back does not extend the file.
 
@@ -20,24 +16,18 @@ use keelfs_fs::{Attributes, Command, Ino};
 use keelfs_proxy::{Failure, ask, upload_time};
 use std::time::{Duration, Instant};
 
-/// How long one try to write pages back may take, besides the time for its data. A longer try would not help. Within a
-/// try, the proxy only resends the same command, whose outcome stays unknown once a node has left it unanswered. The
-/// next try sends a new command.
+/// How long one try may take, besides the time for its data. A longer try would not help: the proxy would only resend
+/// the same command, whose outcome stays unknown once a node has left it unanswered. The next try sends a new command.
 const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
-/// The pause before pages are sent again after a failure.
 const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
 
 impl Call {
-    /// Write back `data`. `pending` is this request's place in the overlay's queue. The caller must already have waited
-    /// for its turn there.
+    /// `pending` must already be first in the overlay's queue.
     pub(super) async fn write_back(&self, at: Position, data: Bytes, pending: &PendingWrite) -> Result<(), Errno> {
         let Position { ino, offset } = at;
-        // Mark the file as changed, so that its close is reported to those who watch the file.
         self.handles().note_written(ino);
         let pages = pending.with_newer_writes(offset, data);
         let overwrite = Box::pin(self.overwrite_with_retries(at, pages));
-        // An index file of SQLite or LMDB is *abandoned* if all its users are exiting. While the cluster has no
-        // majority, the mount drops the pages of such a file. No data is lost: the next user builds the index anew.
         let written = self.await_write_back_unless_abandoned(ino, overwrite).await;
         if let Err(errno) = written {
             self.report_failed_write_back(ino, errno);
@@ -45,14 +35,12 @@ impl Call {
         written
     }
 
-    /// Write back pages of a mapping, and retry until the deadline. Fails if the pages are
-    /// [fenced](crate::operations::fencing): a program that has mapped them has lost a lock. Fencing goes by the file's
-    /// mappers, and not by the request's handle, because the kernel sends pages with any handle of the file.
+    /// Fencing goes by the file's mappers, and not by the request's handle, because the kernel sends pages with any
+    /// handle of the file.
     async fn overwrite_with_retries(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
-        // Record which processes may have mapped the file. Each try below checks whether one of them has lost a lock.
         self.record_openers_as_mappers(at.ino).await;
-        // Permits limit the bytes of all write-backs in flight. This one is acquired only now, after the wait in the
-        // overlay's queue. Otherwise pages that wait in that queue could hold the permits that earlier pages need.
+        // Acquire the permit only after the wait in the overlay's queue. Otherwise waiting pages could hold the permits
+        // that earlier pages need.
         let permit = self.mounted.files.admit_write_back(pages.len() as u32).await;
         let _permit = permit.map_err(|_| Errno::EIO)?;
         loop {
@@ -70,8 +58,7 @@ impl Call {
         }
     }
 
-    /// One try to write pages back, without extending the file. The kernel cuts pages at the size that it knows, but
-    /// another mount may have truncated the file since.
+    /// The kernel cuts pages at the size that it knows, but another mount may have truncated the file since.
     async fn overwrite_once(&self, at: Position, pages: &Bytes) -> Result<Attributes, PagesError> {
         let Position { ino, offset } = at;
         let deadline_without_data = Instant::now() + WRITE_BACK_TRY_TIME;
@@ -82,8 +69,6 @@ impl Call {
         Ok(ask::typed(written)?)
     }
 
-    /// Record and log a failed write-back. The program that stored in these pages may have closed the file, and then
-    /// never learns of the error.
     fn report_failed_write_back(&self, ino: Ino, errno: Errno) {
         // The kernel's cached pages now have bytes that the file may lack.
         self.inodes().with(ino, |inode| inode.mark_pages_outdated());
@@ -98,7 +83,6 @@ impl Call {
     }
 }
 
-/// Whether another try may succeed.
 fn is_transient(error: &PagesError) -> bool {
     match error {
         // The next try checks the pages again for locks that were lost with that session.

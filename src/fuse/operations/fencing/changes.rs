@@ -1,9 +1,5 @@
 //! Checks each change against the lost locks, and binds the change to a session.
 //!
-//! A lock ends with the mount's session, as after a partition, but its *holder* keeps running. The lock is then *lost*,
-//! and another machine may take it. So the holder is [*fenced*](super): its changes fail. The mount goes on in a new
-//! session. The session that is open now is the *live* one.
-//!
 //! Programs often lock one file and change others, such as `db.lock` and `db`. So a change of any file may rely on a
 //! lock, and the session of that lock may end while the change is on its way. Therefore, while any program of this
 //! mount holds a lock, a change takes these steps:
@@ -31,7 +27,7 @@ use std::time::Instant;
 /// The session in which a caller may make a change.
 #[derive(Clone, Copy)]
 pub(in crate::operations) enum Permit {
-    /// No program of this mount holds a lock or has lost one, so the session does not matter.
+    /// No program of this mount holds a lock or has lost one.
     AnySession,
     /// Only this session. If it ends, the caller is checked again, and may get a permit for the next one.
     LiveSession(SessionId),
@@ -40,7 +36,6 @@ pub(in crate::operations) enum Permit {
 }
 
 impl Call {
-    /// Submit a change, if the caller [gets a permit](Call::permit_change).
     pub(in crate::operations) async fn submit_unless_fenced(
         &self,
         through: Through,
@@ -50,7 +45,6 @@ impl Call {
         loop {
             let permit = self.permit_change(through).await?;
             if let Through::Handle { ino, .. } = through {
-                // The close of a changed file is reported to the programs that watch the tree.
                 self.handles().note_written(ino);
             }
             let session = match permit {
@@ -75,17 +69,10 @@ impl Call {
         }
     }
 
-    /// Check that the caller may make a change, and return in which session. `through` names the handle, if the change
-    /// is made through an open file.
     pub(in crate::operations) async fn permit_change(&self, through: Through) -> Result<Permit, Failure> {
-        // A caller is also fenced if write-behind has lost its queued changes. A mount without write-behind checks here
-        // for the losses of an earlier mount at the same path. A mount with write-behind leaves all checks to its
-        // proxy, because a loss can still happen while the new change waits in the queue.
         self.check_inherited_losses().await?;
 
         if let Through::Handle { ino, handle } = through {
-            // A thread of the kernel, as for a loop device, belongs to no program. It is fenced by its handle instead,
-            // if write-behind has lost changes of the file since the handle was opened.
             self.check_kernel_worker(ino, handle).await.or(Err(FENCED))?;
             if let Some(session) = self.session_of_locks(ino, handle).await? {
                 return self.permit_under_lock(ino, session).await;
@@ -94,8 +81,8 @@ impl Call {
         self.permit_without_lock(through).await
     }
 
-    /// Permit a change through a handle that has locks on the file `ino` in the live `session`. The caller may still
-    /// have lost a lock on another file.
+    /// The handle has locks on the file `ino` in the live `session`. The caller may still have lost a lock on another
+    /// file.
     async fn permit_under_lock(&self, ino: Ino, session: SessionId) -> Result<Permit, Failure> {
         let mut lost_elsewhere = self.mounted.fencing.lost_holders(session);
         lost_elsewhere.retain(|holder| holder.ino != ino);
@@ -103,7 +90,6 @@ impl Call {
         Ok(Permit::SessionOfLocks(session))
     }
 
-    /// Permit a change through no handle, or through one without locks.
     async fn permit_without_lock(&self, through: Through) -> Result<Permit, Failure> {
         let fencing = &self.mounted.fencing;
         if !fencing.has_holders() {
@@ -116,15 +102,14 @@ impl Call {
         Ok(Permit::LiveSession(session))
     }
 
-    /// Fails if the handle was open when its holder lost a lock. Such a handle stays fenced even after the unlock, when
-    /// the holder is no longer among the `lost` ones.
+    /// A handle stays fenced even after the unlock, when its holder is no longer among the `lost` ones.
     fn check_handle_not_fenced(&self, through: Through, lost: &[LocalHolder]) -> Result<(), Failure> {
         let Through::Handle { ino, handle } = through else { return Ok(()) };
         let is_fenced = self.mounted.fencing.open_files().is_fenced(ino, handle, lost);
         if is_fenced { Err(self.fail_for_lost_lock()) } else { Ok(()) }
     }
 
-    /// Fails if this handle has lost its locks. Such a handle must not read either, because others may be writing.
+    /// A handle that has lost its locks must not read either, because others may be writing.
     pub(in crate::operations) async fn check_may_read(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
         let session = self.session_of_locks(ino, handle).await;
         session.map(drop).map_err(|failure| of_failure(&failure, CallKind::Query))
@@ -137,7 +122,7 @@ impl Call {
         if is_live { Ok(Some(taken_in)) } else { Err(self.fail_for_lost_lock()) }
     }
 
-    /// Fails if the caller relies on the lock of one of the `lost` holders. `session` is the live one.
+    /// `session` is the live one.
     async fn check_no_lost_lock(&self, mut lost: Vec<LocalHolder>, session: SessionId) -> Result<(), Failure> {
         // A holder that has unlocked or closed its file no longer relies on the lost lock.
         lost.retain(|holder| self.mounted.locks.holds(holder.ino, holder.requester));

@@ -1,14 +1,10 @@
-//! Refuses to write back mapped memory that may contain stores of a process that has lost a lock.
+//! Refuses to write back mapped memory that may contain stores of a process that has lost a lock. The pages of a file
+//! are fenced in two cases:
 //!
-//! A process that has lost a lock must change nothing, because another machine may hold the lock by now. But a store to
-//! mapped memory, the *pages* of a file, does not reach the mount. The kernel writes the pages back some time later,
-//! without naming a process. So the mount records the *mappers* of each file: the processes that may store in its
-//! pages. The pages are *fenced*, which means that their write-back fails, in two cases:
-//!
-//! * A mapper relies on a lock that was lost with the mount's session.
+//! * A [mapper](crate::fencing::open_files) relies on a lock that was lost with the mount's session.
 //! * A mapper runs under `keelfs lock`, which has lost its lock. That command has a session of its own, which may end
-//!   while the mount's session lives on. Its helper process, the *guard*, then kills the mapper, but the kernel would
-//!   still write back the mapper's pages.
+//!   while the mount's session lives on. Its guard then kills the mapper, but the kernel would still write back the
+//!   mapper's pages.
 
 use super::failure::FENCED;
 use super::inspection::Unfinished;
@@ -21,16 +17,13 @@ use keelfs_fs::{Command, Ino, Refusal, Reply, SessionId};
 use keelfs_proxy::{Caller, Failure};
 use std::time::{Duration, Instant};
 
-/// How long the mount may read `/proc` to identify the mappers of a file. Reading about a process blocks while that
-/// process is in `execve`, and `execve` in turn waits until the pages of the process are written back. Only this limit
-/// ends such a mutual wait, so it is shorter than the limit for other callers,
-/// [`IDENTIFY_TIME`](crate::fencing::losses::IDENTIFY_TIME).
+/// Reading `/proc` blocks while a mapper is in `execve`, which in turn waits until its pages are written back. Only
+/// this limit ends such a mutual wait, so it is shorter than [`IDENTIFY_TIME`](crate::fencing::losses::IDENTIFY_TIME).
 const INSPECTION_TIME: Duration = Duration::from_secs(2);
 
-/// Why one try to write pages back has failed.
 pub(in crate::operations) enum PagesError {
-    /// The pages were not fenced, but the session ended before the cluster got them. Their mappers may have lost a lock
-    /// with that session, so the next try must check the pages again.
+    /// The session ended before the cluster got the pages. Their mappers may have lost a lock with it, so the next try
+    /// must check the pages again.
     SessionEnded,
     Failed(Failure),
 }
@@ -42,23 +35,17 @@ impl From<Failure> for PagesError {
 }
 
 impl Call {
-    /// Record the processes that have opened this file for reading and writing as its mappers. The kernel does not
-    /// report `mmap`, so this is called when pages of the file are used.
+    /// The kernel does not report `mmap`, so this is called when pages of the file are used.
     pub(in crate::operations) async fn record_openers_as_mappers(&self, ino: Ino) {
         self.record_mappers(ino, None).await;
     }
 
-    /// As [`Call::record_openers_as_mappers`]. The caller, which now uses pages through `handle`, counts as a mapper
-    /// too if that handle is open for reading and writing.
     pub(in crate::operations) async fn record_caller_and_openers_as_mappers(&self, ino: Ino, handle: u64) {
         self.record_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
     }
 
-    /// Record each mapper that is new, with its ancestors from `/proc`.
     async fn record_mappers(&self, ino: Ino, reader: Option<Mapper>) {
         for mapper in self.mounted.fencing.open_files().unknown_mappers(ino, reader) {
-            // A `Lineage` is a process with its ancestors. The mapper may have ended since its request, and then gets
-            // `Lineage::Ended`, which relies on no lock.
             let add = move |mounted: &Mounted| {
                 mounted.fencing.open_files().add_mapper(ino, mapper, Lineage::of_former_caller(mapper.tid))
             };
@@ -67,7 +54,6 @@ impl Call {
         }
     }
 
-    /// Submit pages of a file, unless they may contain stores of a process that has lost a lock.
     pub(in crate::operations) async fn submit_pages(
         &self,
         ino: Ino,
@@ -78,14 +64,13 @@ impl Call {
         let session = self.proxy().session(deadline).await?;
         self.check_pages_not_fenced(ino, session).await?;
 
-        // A guard's lost lock does not fence a file that this mount has *claimed*: locked against all other mounts.
-        // Such a file is the shared index of a database such as SQLite. Its pages cannot harm another mount, and the
-        // other programs of this mount need them.
+        // A guard's lost lock does not fence a claimed file. Its pages cannot harm another mount, and the other
+        // programs of this mount need them.
         let is_claimed = self.mounted.locks.claim_session(ino) == Some(session);
         let mappers = self.mounted.fencing.open_files().mappers(ino);
         let is_fenced_by_guard = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
 
-        // The proxy calls `is_fenced_by_guard` before it sends the pages, and stops sending them once that is true.
+        // The proxy stops sending the pages once `is_fenced_by_guard` is true.
         let submitted = self.proxy().submit_within(session, self.credentials, command, pages, deadline);
         match Caller::until(is_fenced_by_guard.clone(), submitted).await {
             Err(_) if is_fenced_by_guard() => Err(FENCED.into()),
@@ -94,7 +79,6 @@ impl Call {
         }
     }
 
-    /// Fails if a process that has mapped this file has lost a lock of an earlier session.
     pub(in crate::operations) async fn check_pages_not_fenced(
         &self,
         ino: Ino,
@@ -102,8 +86,6 @@ impl Call {
     ) -> Result<(), Failure> {
         let open_files = self.mounted.fencing.open_files();
         let lost = self.mounted.fencing.lost_holders(session);
-        // Mark the open files that the holders of lost locks have mapped. A mark remains after its holder has unlocked,
-        // because the holder's stores may still be in the pages.
         for holder in &lost {
             open_files.fence_pages(holder);
         }

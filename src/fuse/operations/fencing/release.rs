@@ -1,10 +1,4 @@
-//! Cleans up after the last close of an open file, a *handle*. The kernel reports that close with the request
-//! `release`, once no descriptor or mapping uses the handle any more.
-//!
-//! A program that has lost a lock is [*fenced*](super): the mount refuses its changes. That includes the *write-back*,
-//! in which the kernel sends the pages that the program has changed through a mapping. To know what to refuse, the
-//! mount records who uses each handle, and each *holder*, a process that relies on a lock. These records are removed
-//! here.
+//! Removes the records of fencing after the last close of a handle.
 
 use crate::mounted::Mounted;
 use keelfs_fs::Ino;
@@ -14,8 +8,6 @@ use std::time::Duration;
 const RELEASE_TIME: Duration = Duration::from_millis(50);
 
 impl Mounted {
-    /// The kernel has released a handle. Remove the record of the handle, and those of the holders whose locks on this
-    /// file have ended.
     pub fn remove_open_file(&self, ino: Ino, handle: u64) {
         self.fencing.remove_former_holders(ino);
         let has_failed_write_back = self.fencing.open_files().released(ino, handle);

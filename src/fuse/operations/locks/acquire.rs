@@ -1,15 +1,7 @@
-//! Gets a lock, in as many attempts as that takes.
+//! Gets a lock, in as many *attempts* as that takes, each with one command `Lock`.
 //!
-//! An attempt has three steps. First it waits for any [*release*](super::release) on the inode: the locks of a closed
-//! file are ended in the background, and until then could conflict with the request. Second, it *counts* the request as
-//! pending in the mount's [lock table](crate::locks), so that a later close knows that there may be a lock to end.
-//! Third, it sends the command, and waits for the grant if the cluster has queued the request.
-//!
-//! Only one mount at a time may lock the index file of an SQLite or LMDB database. For a request on such a file, the
-//! mount first needs a [*claim*](crate::locks::claims): a lock of its own, which excludes all other mounts.
-//!
-//! A request that waits for its lock, such as `flock` without `LOCK_NB`, has no deadline. For example, if the majority
-//! is lost meanwhile, the mount makes new attempts until the lock is granted or the caller gets a signal.
+//! A request that waits for its lock has no deadline. If the majority is lost meanwhile, the mount makes new attempts
+//! until the lock is granted or the caller gets a signal.
 
 use super::attempt::Attempt;
 use super::queued::QueuedRequest;
@@ -24,8 +16,6 @@ use keelfs_proxy::Failure;
 use std::time::Instant;
 
 impl Call {
-    /// Make attempts to get a lock until one has a final outcome. `signal` becomes initialized when the caller gets a
-    /// signal.
     pub(super) async fn acquire(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         loop {
             self.wait_for_releases(request, signal).await?;
@@ -35,18 +25,15 @@ impl Call {
                 Ok(AttemptOutcome::Retry) => {}
                 // The conflict may be with the lock of a file that was just closed.
                 Err(Failure::Refused(Refusal::LockConflict)) if self.mounted.locks.is_releasing(request.ino) => {}
-                // A request that waits is normally queued, and not refused. Here the cluster has refused the claim that
-                // the request needs, because another mount has locked the file. Claims are not queued, so try again,
-                // after the longest pause that still notices a signal in time.
+                // The cluster has refused the claim that the request needs. Claims are not queued, so try again, after
+                // the longest pause that still notices a signal in time.
                 Err(Failure::Refused(Refusal::LockConflict)) if request.wait => {
                     tokio::time::sleep(SIGNAL_INTERVAL).await;
                 }
-                // Each of these failures means that one attempt has timed out. A wait for a lock has no deadline, so it
-                // goes on.
+                // One attempt has timed out.
                 Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown) if request.wait => {}
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
             }
-            // A signal interrupts only a request that waits for its lock. Other requests end by their deadline.
             if request.wait && signal.initialized() {
                 return Err(Errno::EINTR);
             }
@@ -54,8 +41,6 @@ impl Call {
         }
     }
 
-    /// Wait until no release on the inode is in progress. A request that waits for its lock can be interrupted by a
-    /// signal, and any other ends at its deadline.
     async fn wait_for_releases(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         let released = || self.mounted.locks.wait_for_releases(request.ino);
         if !request.wait {
@@ -71,29 +56,23 @@ impl Call {
         }
     }
 
-    /// One attempt: count the request, send it, and wait for the grant if the cluster has queued it.
     async fn make_attempt(&self, request: LockRequest, signal: &Signal) -> Result<AttemptOutcome, Failure> {
         let deadline = if request.wait { Instant::now() + ATTEMPT_TIME } else { self.deadline };
         let session = self.proxy().session(deadline).await?;
-        // Refuse the lock if a process that has mapped this file has lost a lock. The mount then writes none of the
-        // file's pages back. All mappings on this mount share those pages, so a new holder's stores would be lost too.
+        // The mount writes no fenced pages back. All mappings on this mount share those pages, so a new holder's stores
+        // would be lost too.
         self.check_pages_not_fenced(request.ino, session).await?;
 
         let requester = Requester { owner: request.owner, handle: request.handle, session };
-        // A cancel by another thread can make this request look granted. To notice that, `await_grant` needs the
-        // number of the mount's cancels from before the request is sent.
+        // `await_grant` needs the number of cancels from before the request is sent.
         let cancels_before = self.mounted.locks.cancels();
         match self.mounted.locks.begin(request.ino, requester) {
             Begin::Counted => {}
             Begin::Releasing => return Ok(AttemptOutcome::Retry),
-            // The kernel identifies a lock's owner by a number, and has reused the number of a closed file. The cluster
-            // would take that file's locks for the caller's, so they must be released first.
             Begin::Reused => {
                 self.mounted.release(request.ino, vec![request.owner]);
                 return Ok(AttemptOutcome::Retry);
             }
-            // This handle held locks in a session that has ended. It gets no new ones, so that its program cannot go on
-            // as if it had held them all along. `note_harm` makes the mount report the caller's process as affected.
             Begin::Lapsed => {
                 self.note_harm(Harm::LostLock);
                 return Err(Failure::Refused(Refusal::SessionEnded));

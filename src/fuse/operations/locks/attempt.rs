@@ -1,16 +1,4 @@
 //! One attempt to get a lock, from its command until its outcome is recorded.
-//!
-//! The mount sends a lock command, and the cluster grants or refuses the lock. If the lock is taken and the caller
-//! wants to wait, the cluster *queues* the request instead. A lock belongs to an *owner*: a process for `fcntl`, or an
-//! open file for `flock`. A close must release a file's locks, so the mount records each request and its outcome in its
-//! [*lock table*](crate::locks).
-//!
-//! A caller may be killed while its command is in flight or queued, and the cluster may still grant the lock. The
-//! request is then *abandoned*: the mount cancels it in the background, and releases the lock that it may have got.
-//!
-//! Usually the cluster keeps the locks. The exception is the shared index of an SQLite or LMDB database, which only one
-//! mount at a time can use. The mount takes one lock on that file in the cluster, its [*claim*](super::claims), and
-//! then grants the locks of its own programs itself. Such a request has `is_claimed` set.
 
 use super::request::{AttemptOutcome, LockRequest};
 use crate::locks::Requester;
@@ -22,8 +10,8 @@ use keelfs_proxy::Failure;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// A lock command in flight. The command runs to its end even if the caller is killed and the request is dropped. The
-/// drop then releases the lock that the command got.
+/// The command runs to its end even if the caller is killed and the request is dropped. The drop then releases the lock
+/// that the command got.
 pub(super) struct Attempt {
     mounted: Arc<Mounted>,
     request: LockRequest,
@@ -31,7 +19,7 @@ pub(super) struct Attempt {
     stage: Stage,
 }
 
-/// How far an attempt has got. If it is dropped before `Recorded`, its request is abandoned.
+/// An attempt that is dropped before `Recorded` is abandoned.
 enum Stage {
     InFlight(BoxFuture<'static, Result<Reply, Failure>>),
     /// The command has ended. The request may still wait in the queue.
@@ -47,8 +35,7 @@ impl Attempt {
         let submission = Box::pin(async move {
             if request.is_claimed {
                 mounted.claim(request.ino, requester.session, deadline).await?;
-                // The claim ends with the session. This command never reaches the cluster, so no refusal would show
-                // that the session has ended. Check that separately.
+                // This command never reaches the cluster, so no refusal would show that the claim's session has ended.
                 mounted.proxy.confirm_session(requester.session, deadline).await?;
                 return mounted.apply_under_claim(requester.session, &request.command());
             }
@@ -57,7 +44,6 @@ impl Attempt {
         Attempt { mounted: call.mounted.clone(), request, requester, stage: Stage::InFlight(submission) }
     }
 
-    /// Send the command, and wait for its reply.
     pub(super) async fn reply(&mut self) -> Result<Reply, Failure> {
         let Stage::InFlight(submission) = &mut self.stage else { return Err(Failure::Unknown) };
         let reply = submission.await;
@@ -74,8 +60,8 @@ impl Attempt {
             // The outcome is unknown, so the request may be queued or granted. Leave it unrecorded: the drop of this
             // attempt then undoes either, before the next attempt begins.
             Err(_) if self.request.wait => return,
-            // The outcome is unknown, but the request cannot be queued. The lock may be granted. Count it as held, so
-            // that the close of the file releases it.
+            // The outcome is unknown, and the lock may be granted. Count it as held, so that the close of the file
+            // releases it.
             Err(_) => Some(self.request.range),
         };
         self.stage = Stage::Recorded;
@@ -121,8 +107,6 @@ impl Drop for Attempt {
 impl Mounted {
     /// Cancel an abandoned request and release the lock that it got, unless the owner may be using it.
     async fn cancel_and_unlock(&self, request: LockRequest, requester: Requester) {
-        // A cancel also ends the waits of the owner's other threads for this range, and such an end can look like a
-        // grant. So count the cancel: each thread compares the count before and after its wait.
         self.locks.count_cancel();
         let submit = async |command| {
             if request.is_claimed {
@@ -134,8 +118,6 @@ impl Mounted {
         let cancelled = submit(request.cancel()).await;
         let is_held = matches!(cancelled, Some(Reply::Locked { .. }));
         if is_held {
-            // An unlock could also remove the owner's other locks on the inode. So if the owner has or requests any,
-            // the lock stays until the owner closes the file. `must_release` then records that, and ends the request.
             let must_release = self.locks.must_release(request.ino, requester, request.range);
             if !must_release {
                 return;

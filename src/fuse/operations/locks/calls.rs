@@ -1,10 +1,4 @@
 //! The three things that a program can ask about a lock: to test it, to take it, and to unlock it.
-//!
-//! The cluster decides each of them, except on the index files of SQLite and LMDB, which only one mount at a time may
-//! use. On such a file, the mount holds a [*claim*](super::claims) in the cluster: one lock that excludes all other
-//! mounts. The mount then keeps the locks of its own programs on that file itself.
-//!
-//! In both cases, the mount's [*lock table*](crate::locks), `mounted.locks`, records who holds locks on this mount.
 
 use super::request::LockRequest;
 use crate::abi::errno::{CallKind, of_failure, of_refusal};
@@ -27,7 +21,7 @@ impl Call {
         range: LockRange,
         mode: LockMode,
     ) -> Result<Option<LockHolder>, Errno> {
-        // A close releases its locks in the background. Wait for that, so that they are not reported as conflicts.
+        // The locks of a closed file must not be reported as conflicts.
         let released = tokio::time::timeout_at(self.deadline.into(), self.mounted.locks.wait_for_releases(ino)).await;
         released.map_err(|_| Errno::ETIMEDOUT)?;
         let session = self.proxy().session(self.deadline).await;
@@ -41,8 +35,7 @@ impl Call {
         Ok(conflict.map(|holder| if holder.session == session { holder } else { LockHolder { pid: 0, ..holder } }))
     }
 
-    /// The first conflict with the `wanted` lock on a file that needs a claim: a lock of another mount that would
-    /// prevent the claim, or else the lock of a program of this mount.
+    /// A lock of another mount that would prevent the claim, or else the lock of a program of this mount.
     async fn conflict_under_claim(&self, ino: Ino, wanted: LockHolder) -> Result<Option<LockHolder>, Errno> {
         let on_this_mount = self.mounted.locks.with_claimed(wanted.session, |locks| locks.test(ino, wanted));
         let test_claim = ask::test_lock(ino, wanted.session, CLAIMANT, CLAIMED, CLAIM_MODE);
@@ -50,12 +43,10 @@ impl Call {
         Ok(on_other_mount.or(on_this_mount.map_err(|refusal| of_refusal(&refusal))?))
     }
 
-    /// Lock or unlock a range. `signal` is set when the caller gets a signal.
     pub async fn lock(&self, request: LockRequest, signal: &Signal) -> Result<(), Errno> {
         match request.mode {
             LockMode::Unlock => self.unlock(request).await,
-            // LMDB's index is recognized by its name together with a lock on its first byte. The box keeps this rare
-            // case from enlarging the future of every lock request.
+            // The box keeps this rare case from enlarging the future of every lock request.
             _ if request.range == LMDB_RANGE && self.mounted.locks.indexes().has_name_of_lmdb(request.ino) => {
                 Box::pin(self.acquire_for_lmdb(request, signal)).await
             }
@@ -64,11 +55,10 @@ impl Call {
     }
 
     async fn unlock(&self, request: LockRequest) -> Result<(), Errno> {
-        // A lock that is granted while this unlock is in flight must stay in the lock table. The table numbers its
-        // grants, so take the latest number now. `unlocked` below leaves later grants alone.
+        // A lock that is granted while this unlock is in flight must stay in the lock table.
         let last_grant = self.mounted.locks.grants();
         if self.mounted.locks.needs_claim(request.ino, request.owner) {
-            // If the session has ended, its locks have ended too, so the unlock has nothing left to do.
+            // If the session has ended, its locks have ended too.
             match self.mounted.apply_under_claim(self.proxy().live_session(), &request.command()) {
                 Ok(_) | Err(Failure::Refused(Refusal::SessionEnded)) => {}
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
@@ -81,8 +71,6 @@ impl Call {
         }
         self.mounted.locks.unlocked(request.ino, request.owner, request.range, last_grant);
         self.mounted.release_unused_claim(request.ino);
-        // The mount records which processes rely on each lock, to *fence* them (refuse their changes) if the lock is
-        // lost. The records of the released locks can go now.
         self.mounted.fencing.remove_former_holders(request.ino);
         Ok(())
     }

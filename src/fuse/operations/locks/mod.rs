@@ -4,17 +4,12 @@
 //! `Lock`. If another owner holds the lock, the cluster queues the request, and the mount waits until a query shows the
 //! grant.
 //!
-//! The kernel identifies the holder of a lock by a number, the *owner*, and an open file by another number, its
-//! *handle*. The mount's [*lock table*](crate::locks) records which owner took locks through which handle.
+//! Closing a file must end its locks, which takes a log entry. But most files are never locked, and the mount's [lock
+//! table](crate::locks) saves that entry for them. The table also saves the entry for an unlock by an owner without
+//! locks, which some libraries send after each refused try.
 //!
-//! Closing a file must end its locks, which takes a log entry. But most files are never locked, and the table saves
-//! that entry for them. A lock request is *counted* in the table from before it is sent until its outcome is known. So
-//! if the table has neither a lock nor a request on an inode, the mount certainly holds no lock there. The table also
-//! saves the entry for an unlock by an owner without locks, which some libraries send after each refused try.
-//!
-//! Locks end with the session that took them, and a program must not continue as if it still held its lock. So the
-//! handle through which the lock was taken then fails with `EIO`, and the program must open the file again. The
-//! program's changes of other files are refused too ([fencing](super::fencing)).
+//! Locks end with the session that took them. The handle through which a lock was taken then fails with `EIO`, and the
+//! program must open the file again. Its changes of other files are refused too ([fencing](super::fencing)).
 //!
 //! | module | subject |
 //! |---|---|

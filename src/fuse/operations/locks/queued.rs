@@ -1,12 +1,11 @@
 //! Waits for a lock request that the cluster has queued.
 //!
-//! The wait has no deadline. It ends with the grant or with a signal to the caller. If both happen at once, the caller
-//! may keep the lock, as POSIX allows.
+//! The wait ends with the grant or with a signal to the caller. If both happen at once, the caller may keep the lock,
+//! as POSIX allows.
 //!
-//! The mount learns of the grant by asking for the request's status, but the status `Held` alone does not prove a
-//! grant. The cluster tells locks apart only by their *owner*, and all threads of a process are one owner of `fcntl`
-//! locks. So `Held` only means that the owner no longer waits for the range, and holds it in some mode. And the
-//! *cancel* that the mount sends after a signal ends the waits of all the owner's threads for that range. For example:
+//! The status `Held` alone does not prove a grant: it only means that the owner no longer waits for the range, and
+//! holds it in some mode. All threads of a process are one owner of `fcntl` locks, and the *cancel* that the mount
+//! sends after a signal ends the waits of all of them for that range. For example:
 //!
 //! 1. A process holds a shared lock. Its threads A and B both wait for an exclusive lock on the same range.
 //! 2. A gets a signal, and its cancel removes both waits.
@@ -14,10 +13,6 @@
 //!
 //! So the mount counts its cancels. If another wait was cancelled since the request was sent, [`Call::confirm_grant`]
 //! must check the lock.
-//!
-//! The index file of an SQLite or LMDB database is a special case. The mount [*claims*](crate::locks::claims) such a
-//! file: it takes one lock of its own in the cluster. The locks and waits of its programs on a claimed file exist only
-//! in the mount's memory.
 
 use super::request::{ATTEMPT_TIME, AttemptOutcome, LockRequest, POLL_PAUSE, SIGNAL_INTERVAL};
 use crate::abi::waiting::Signal;
@@ -30,7 +25,6 @@ use std::time::{Duration, Instant};
 /// The time limit of a command that cancels or confirms a wait. See [`Call::submit_about_wait`] for the exception.
 const CANCEL_TIME: Duration = SIGNAL_INTERVAL.saturating_mul(5);
 
-/// A lock request that waits in the queue.
 pub(super) struct QueuedRequest {
     pub request: LockRequest,
     pub session: SessionId,
@@ -38,19 +32,15 @@ pub(super) struct QueuedRequest {
     pub cancels_before: u64,
 }
 
-/// What [`Call::confirm_grant`] has found out.
 enum Confirmation {
     Granted,
-    /// The wanted lock conflicts with that of another owner.
     NotGranted,
 }
 
 impl Call {
-    /// Wait until a queued request is granted or gone, or the caller gets a signal.
     pub(super) async fn await_grant(&self, queued: &QueuedRequest, signal: &Signal) -> Result<AttemptOutcome, Failure> {
         let LockRequest { ino, owner, range, is_claimed, .. } = queued.request;
-        // The waiter sleeps until the cluster may have ended the wait. The cluster does not know the waits on a claimed
-        // file, so those are polled instead.
+        // The cluster does not know the waits on a claimed file, so those are polled.
         let mut waiter =
             if is_claimed { None } else { Some(self.proxy().lock_waiter(queued.session, (ino, owner, range))) };
         // A program repeats an interrupted call, which then joins the end of the queue. If each signal cancelled the
@@ -83,7 +73,6 @@ impl Call {
             }
         }
 
-        // The owner holds the range. That proves a grant only if no wait was cancelled meanwhile.
         if self.mounted.locks.cancels() == queued.cancels_before {
             return Ok(AttemptOutcome::Held);
         }
@@ -96,14 +85,14 @@ impl Call {
     async fn query_status(&self, queued: &QueuedRequest) -> Result<LockStatus, Failure> {
         let QueuedRequest { request, session, .. } = *queued;
         let deadline = Instant::now() + ATTEMPT_TIME;
-        // The mount keeps the locks under a claim itself, but they hold only while the claim's session lives.
+        // The locks under a claim hold only while the claim's session lives.
         if request.is_claimed {
             self.proxy().confirm_session(session, deadline).await?;
             return self.mounted.claimed_wait_status(request, session);
         }
 
-        // The connected node's own state may be stale, but it is enough to show that the request still waits. Only a
-        // linearizable query can confirm the grant, because a stale state may show an older lock.
+        // A stale state is enough to show that the request still waits. Only a linearizable query can confirm the
+        // grant, because a stale state may show an older lock.
         let query = ask::lock_status(request.ino, session, request.owner, request.range).query;
         if let Ok(LockStatus::Waiting) = self.proxy().peek(query.clone(), deadline).await.and_then(ask::typed) {
             return Ok(LockStatus::Waiting);
@@ -111,14 +100,14 @@ impl Call {
         self.proxy().query(query, deadline).await.and_then(ask::typed)
     }
 
-    /// Cancel a wait after a signal. The lock may have been granted just before, and the caller then keeps it.
+    /// The lock may have been granted just before, and the caller then keeps it.
     async fn cancel_wait(&self, queued: &QueuedRequest) -> Result<AttemptOutcome, Failure> {
         self.mounted.locks.count_cancel();
         let Reply::Locked { .. } = self.submit_about_wait(queued, queued.request.cancel()).await? else {
             return Ok(AttemptOutcome::Interrupted);
         };
 
-        // The owner holds the range. That proves a grant only if this cancel is the only one since the request.
+        // This proves a grant only if this cancel is the only one since the request.
         if self.mounted.locks.cancels() == queued.cancels_before + 1 {
             return Ok(AttemptOutcome::Held);
         }
@@ -128,8 +117,7 @@ impl Call {
         }
     }
 
-    /// The owner holds the range, but perhaps only by an older lock in another mode. To find out, request the wanted
-    /// lock again without waiting, which succeeds if the owner has it already.
+    /// Request the wanted lock again without waiting, which succeeds if the owner has it already.
     async fn confirm_grant(&self, queued: &QueuedRequest) -> Result<Confirmation, Failure> {
         let try_lock = LockRequest { wait: false, ..queued.request };
         match self.submit_about_wait(queued, try_lock.command()).await {
@@ -140,17 +128,15 @@ impl Call {
         }
     }
 
-    /// Submit a command about a wait that the cluster has already queued. If the command does not get through, the wait
-    /// may still be granted, so its outcome is `Unknown`.
+    /// If the command does not get through, the wait may still be granted, so its outcome is `Unknown`.
     async fn submit_about_wait(&self, queued: &QueuedRequest, command: Command) -> Result<Reply, Failure> {
         let QueuedRequest { request, session, .. } = *queued;
         if request.is_claimed {
             return self.mounted.apply_under_claim(session, &command);
         }
-        // If this command times out, the request is abandoned (`super::attempt`): the mount cancels the wait in the
-        // background, and unlocks the range if the wait was granted. So a short time limit is usually enough. But if
-        // the owner holds other locks on the file, the new lock may have merged with them, and cannot be unlocked
-        // alone. The program must then learn the real outcome, so the command gets more time.
+        // If this command times out, the request is abandoned and undone, so a short time limit is usually enough. But
+        // a new lock that has merged with the owner's other locks cannot be unlocked alone. The program must then learn
+        // the real outcome.
         let may_merge = self.mounted.locks.is_held_by(request.ino, request.owner);
         let time = if may_merge { ATTEMPT_TIME } else { CANCEL_TIME };
         let deadline = Instant::now() + time;

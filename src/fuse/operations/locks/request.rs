@@ -1,11 +1,4 @@
 //! A lock request, the outcomes of an attempt to fulfil it, and the durations that several steps share.
-//!
-//! A request may take several *attempts*, each with one command `Lock`. If the lock is taken and the caller wants to
-//! wait, the cluster *queues* the request until it can grant the lock.
-//!
-//! The shared index of an SQLite or LMDB database is an exception. The mount takes one lock on such a file that
-//! excludes all other mounts, its [*claim*](super::claims), and then grants and queues the locks of its programs
-//! itself.
 
 use keelfs_fs::{Command, Ino, LockMode, LockOwner, LockRange};
 use std::time::Duration;
@@ -17,18 +10,14 @@ pub(super) const POLL_PAUSE: Duration = Duration::from_millis(5);
 /// Time limit of one attempt to release locks or to queue for one.
 pub(super) const ATTEMPT_TIME: Duration = Duration::from_secs(30);
 
-/// A request to lock or unlock a range.
 #[derive(Clone, Copy, Debug)]
 pub struct LockRequest {
     pub ino: Ino,
-    /// The mount's number for the open file through which the request is made.
     pub handle: u64,
-    /// Whose lock it is, as the kernel says: that of a process for a classic `fcntl` lock, else that of an open file.
     pub owner: LockOwner,
     pub range: LockRange,
     pub mode: LockMode,
     pub pid: u32,
-    /// The caller waits until the lock is free.
     pub wait: bool,
     /// The mount keeps the lock itself, under its claim of the file. Each attempt sets this anew.
     pub is_claimed: bool,
@@ -46,7 +35,6 @@ impl LockRequest {
     }
 }
 
-/// The result of one attempt to get a lock.
 pub(super) enum AttemptOutcome {
     Held,
     /// Cancelled because of a signal. No lock was granted.

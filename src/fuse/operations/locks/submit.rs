@@ -1,14 +1,8 @@
-//! Sends a lock command, unless its program polls a lock that is still taken.
-//!
-//! A standby program may try a lock for ever, and even a refused command costs a log entry. So after many refusals a
-//! lock counts as *polled*: each try begins with a query, and the command is sent only if that finds no conflict.
+//! Sends a lock command, unless the lock is polled, and a query shows that it is still taken.
 //!
 //! Leaving the command out changes nothing. The query is linearizable, so it finds only conflicts that would refuse the
 //! command. The query also has the command's side effect: if the holder's mount has been silent beyond its session's
-//! lifetime, asking for the lock ends that session (*courtesy* in docs/architecture-features.md).
-//!
-//! A lock no longer counts as polled once it was found free, because its holder may lock again right after each unlock.
-//! A command that is sent at once can arrive in that short gap, but one that follows a query would always be too late.
+//! lifetime, asking for the lock ends that session.
 
 use crate::locks::WantedLock;
 use crate::mounted::Mounted;
@@ -18,7 +12,6 @@ use keelfs_proxy::Failure;
 use std::time::Instant;
 
 impl Mounted {
-    /// Submit a lock command, unless a query shows that it would be refused.
     pub(super) async fn submit_lock(
         &self,
         session: SessionId,
@@ -27,7 +20,6 @@ impl Mounted {
         deadline: Instant,
     ) -> Result<Reply, Failure> {
         let submit = |command| self.proxy.submit_within(session, credentials, command, Bytes::new(), deadline);
-        // Only a request that does not wait can be polled.
         let Command::Lock { ino, owner, range, mode, wait: false, .. } = command else {
             return submit(command).await;
         };
@@ -39,8 +31,7 @@ impl Mounted {
                 Ok(_) => self.locks.note_free(lock),
                 // The query has told nothing about the lock, so let the command decide.
                 Err(Failure::Refused(_) | Failure::Stopped(_) | Failure::Damaged(_)) => {}
-                // The query has timed out waiting for a delegated inode, or for earlier changes of this mount.
-                // The command has the same deadline, so no time is left for it.
+                // The query has timed out, and the command has the same deadline.
                 Err(failure @ (Failure::Borrowed | Failure::Backlog)) => return Err(failure),
                 // `Unknown` would tell the caller that it may have got the lock. But no command was sent.
                 Err(Failure::NoMajority | Failure::Unknown) => return Err(Failure::NoMajority),

@@ -35,7 +35,7 @@ impl Call {
         }
     }
 
-    /// The caller has set this extended attribute. A new condition has not failed yet.
+    /// A new condition has not failed yet.
     pub fn note_if_new_condition(&self, ino: Ino, name: &OsStr) {
         if syntax::virtual_name(name.as_encoded_bytes()).and_then(Virtual::named) == Some(Virtual::ReplaceIf) {
             self.mounted.files.failed_renames().remove(ino);

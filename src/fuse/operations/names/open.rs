@@ -1,8 +1,5 @@
-//! Opens files, and creates the files that `open(2)` asks for.
-//!
-//! An open writes no entry to the log, so the cluster does not know who has a file open. When an inode loses its last
-//! name, it becomes an *orphan*, and the cluster deletes it once each mount has reported that it does not use it. For
-//! that report, the mount *counts* the opens of each inode.
+//! Opens files, and creates the files that `open(2)` asks for. An open writes no entry to the log, so the mount [counts
+//! it](crate::files::handles).
 
 use super::entry::Entry;
 use crate::abi::errno::{CallKind, of_failure};
@@ -15,21 +12,15 @@ use keelfs_fs::{AttributeChanges, Attributes, Command, FileKind, Ino, Location, 
 use keelfs_proxy::{Failure, Freshness};
 use std::ffi::OsStr;
 
-/// An open file or directory.
 pub struct Opened {
     pub attributes: Attributes,
-    /// The flags of `open(2)`.
     pub flags: i32,
-    /// Keeps the open counted. If it is dropped before the reply has made a handle of it, the count is undone.
     pub open: OpenGuard,
-    /// The thread that has opened it.
     pub tid: u32,
-    /// The cluster was [unreachable](crate::operations::waiting), so the kernel may have permitted this open of a
-    /// directory by outdated permissions. The mount must check the current ones before it lists the directory.
+    /// The kernel may have permitted this open of a directory by the last known permissions.
     pub is_unchecked: bool,
 }
 
-/// An open file that a reply returns to the kernel together with its inode.
 pub struct Created {
     pub entry: Entry,
     pub flags: i32,
@@ -37,40 +28,36 @@ pub struct Created {
 }
 
 impl Call {
-    /// Open an inode whose permissions the kernel has checked. If another client has changed them, the kernel may have
-    /// used the old ones, so the mount checks them again.
+    /// If another client has changed the permissions, the kernel may have used the old ones, so the mount checks them
+    /// again.
     pub async fn open_checked(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
         self.check_not_copying(ino, flags).await?;
         let opened = self.open(ino, flags).await?;
-        // Recording the attributes reveals whether the permissions have changed. Only then are they checked again.
+        // Recording the attributes reveals whether the permissions have changed.
         self.inodes().with(ino, |inode| inode.note_attributes(&opened.attributes));
         self.check_new_permissions(ino, wanted_by_open(flags)).await?;
         Ok(opened)
     }
 
-    /// Count an open, and then read the attributes, or truncate the file if the flags have `O_TRUNC`. The count comes
-    /// first, so that the cluster cannot delete the inode after the mount has found that it exists.
+    /// The count comes first, so that the cluster cannot delete the inode after the mount has found that it exists.
     async fn open(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
         let open = self.count_open(ino).await?;
-        // The link count is not checked, so a file that has lost its name since the kernel's lookup is opened too. If
-        // the mount returned ESTALE instead, the kernel would resolve the path again, but only once. An open of a file
-        // that others keep replacing could then fail.
+        // A file that has lost its name since the kernel's lookup is opened too. After ESTALE, the kernel would resolve
+        // the path again only once, so an open of a file that others keep replacing could fail.
         let attributes = match flags & libc::O_TRUNC {
             0 => self.attributes(ino).await?,
             _ => {
                 let changes = AttributeChanges { size: Some(0), ..AttributeChanges::default() };
-                // The open has no handle yet, so the truncation names none.
                 self.change_attributes(ino, None, changes).await?
             }
         };
         Ok(Opened { attributes, flags, open, tid: self.tid, is_unchecked: false })
     }
 
-    /// Count an open of this inode, so that the cluster keeps the inode even if it loses its names. `ESTALE`: the mount
-    /// has already told the cluster that it does not use the inode.
+    /// `ESTALE`: the mount has already told the cluster that it does not use the inode.
     async fn count_open(&self, ino: Ino) -> Result<OpenGuard, Errno> {
-        // The cluster asks only mounts with a session which orphans they use, so wait for the session. The exception is
-        // a mount that allows stale reads: it must open files even without a majority, and so without a session.
+        // The cluster asks only mounts with a session which orphans they use. But a mount that allows stale reads must
+        // open files even without a majority, and so without a session.
         if self.mounted.options.freshness != Freshness::Nearest {
             let session = self.proxy().session(self.deadline).await;
             session.map_err(|failure| of_failure(&failure, CallKind::Query))?;
@@ -78,7 +65,6 @@ impl Call {
         self.handles().open(ino).ok_or(Errno::ESTALE)
     }
 
-    /// Create a file and open it. Without `O_EXCL`, an existing file is opened.
     pub async fn create(&self, parent: Ino, name: &OsStr, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
         let location = translate::location(parent, name)?;
         let CreateMode { mode, umask } = mode;
@@ -90,8 +76,6 @@ impl Call {
             outcome => {
                 let reply = outcome.map_err(|failure| of_failure(&failure, CallKind::Change))?;
                 let made: Attributes = typed(reply)?;
-                // The index files of databases are locked in a special way, and are recognized by their names. A lock
-                // request has no name, so record the name now.
                 self.record_name_for_locks(made.ino, &location);
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
@@ -115,17 +99,15 @@ impl Call {
         }
         self.record_name_for_locks(found.ino, location);
         let Opened { attributes, open, .. } = self.open(found.ino, flags).await?;
-        // This call has created no name, so it needs no `new_entry`, which also updates the record of cached names.
         Ok(Created { entry: self.entry(attributes).await?, flags, open })
     }
 
-    /// Create and open a file without a name (`O_TMPFILE`).
     pub async fn create_nameless(&self, parent: Ino, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
         let CreateMode { mode, umask } = mode;
         while !self.is_past_deadline() {
             let made: Attributes = typed(self.submit(Command::MakeNameless { parent, mode, umask }).await?)?;
-            // The new inode is an orphan. If the cluster has already asked whether this mount uses it, the answer was
-            // no, and the cluster will delete it. The open then fails, so create another file.
+            // The new inode is an orphan. If this mount has already reported it as unused, the open fails, so create
+            // another file.
             if let Some(open) = self.handles().open_nameless(made.ino) {
                 return Ok(Created { entry: self.entry(made).await?, flags, open });
             }

@@ -1,9 +1,4 @@
-//! `unlink` and `rmdir`: find the inode at the name, check the caller's right to remove it, and send the command.
-//!
-//! In a sticky directory, that right depends on the inode at the name, and another mount may replace the inode after
-//! the check. So the command contains the inode that the mount has seen, and the cluster refuses it as `Raced` if the
-//! name has another by then. That makes it [safe](super) for the first try to use the *nearest* state, that of the
-//! connected node, which may be stale. After `Raced`, the removal begins again with a linearizable lookup.
+//! `unlink` and `rmdir`, under the invariants of the [parent module](super).
 
 use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate;
@@ -15,7 +10,6 @@ use keelfs_proxy::ask;
 use keelfs_proxy::{Failure, Freshness};
 use std::ffi::OsStr;
 
-/// What a removal expects at the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
     File,
@@ -33,7 +27,6 @@ impl Call {
         loop {
             let seen = self.find(&location, freshness).await?;
             self.check_remove(parent, &seen).await?;
-            // `run_unlink` awaits the command, and keeps the kernel's link count right if the inode has other names.
             let removed = self.run_unlink(&seen, self.try_submit(remove_command(&location, seen.ino, removal))).await;
             match removed {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
@@ -41,8 +34,6 @@ impl Call {
                 }
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
-                    // The kernel drops its cached name itself. So the mount only ends its *grants*, its records that
-                    // the kernel may cache the name.
                     self.update_name_grants(&[ChangedName::Dropped(&location)]).await;
                     return Ok(());
                 }
@@ -50,8 +41,7 @@ impl Call {
         }
     }
 
-    /// The inode at a name that a change is about to use. If the nearest state lacks the name, another mount may just
-    /// have created it, so it is then looked up linearizably.
+    /// If the nearest state lacks the name, another mount may just have created it.
     pub(super) async fn find(&self, location: &Location, freshness: Freshness) -> Result<Attributes, Errno> {
         if freshness == Freshness::Nearest
             && let Some(found) = self.find_nearest(location).await
@@ -61,7 +51,7 @@ impl Call {
         self.ask_for_change(ask::lookup(location.parent, location.name.clone())).await
     }
 
-    /// The inode at a name in the nearest state. `None`: that state lacks the name, or the query has failed.
+    /// `None`: the nearest state lacks the name, or the query has failed.
     pub(super) async fn find_nearest(&self, location: &Location) -> Option<Attributes> {
         let query = Query::Lookup { parent: location.parent, name: location.name.clone() };
         let answer = self.proxy().peek(query, self.deadline).await.ok()?;

@@ -1,12 +1,4 @@
-//! `rename`: find the inodes at both names, check the caller's right to remove them, and send the command.
-//!
-//! In a sticky directory, that right depends on the inode at the name, and another mount may replace the inode after
-//! the check. So the command contains the inodes that the mount has seen, and the cluster refuses it as `Raced` if the
-//! names lead to other inodes by then.
-//!
-//! The cluster thus catches an outdated lookup. So the first try can [safely](super) find the inodes in the *nearest*
-//! state: that of the connected node, which may be stale. After `Raced`, the rename begins again with linearizable
-//! lookups.
+//! `rename`, under the invariants of the [parent module](super).
 
 use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate::RenameOptions;
@@ -16,8 +8,7 @@ use fuser::{Errno, INodeNo};
 use keelfs_fs::{Attributes, Command, Ino, Location, Refusal, RenameMode};
 use keelfs_proxy::{Failure, Freshness};
 
-/// The FUSE node ids by which the kernel knows the two parent directories of a rename. They can differ from the inode
-/// numbers, because the kernel may know a moved directory under [several ids](crate::kernel_cache::directory_nodes).
+/// The [node ids](crate::kernel_cache::directory_nodes) of the two parent directories of a rename.
 #[derive(Clone, Copy)]
 pub struct RenameNodes {
     pub from: INodeNo,
@@ -36,7 +27,7 @@ enum Target {
 }
 
 impl Target {
-    /// The field `replaced` of [`Command::Rename`], with which the cluster compares the target.
+    /// The field `replaced` of [`Command::Rename`].
     fn expected(&self) -> Option<Option<Ino>> {
         match self {
             Target::Unchecked => None,
@@ -74,7 +65,6 @@ impl Call {
     ) -> Result<(), Errno> {
         let mut freshness = Freshness::Nearest;
         loop {
-            // Find the inodes at both names, and check that the caller may remove them.
             let moved = self.find(&from, freshness).await?;
             *source = Some(moved.ino);
             let target = self.find_target(&to, options, freshness).await?;
@@ -83,9 +73,6 @@ impl Call {
                 self.check_remove(to.parent, found).await?;
             }
 
-            // A program often writes a file, closes it, and renames it. The mount reports the close in the background,
-            // for inotify on other mounts. If that report came after the rename, watchers would get two events for the
-            // new name, and might process the file twice.
             self.mounted.files.closes().before_rename(moved.ino).await;
 
             let command = Command::Rename {
@@ -126,7 +113,6 @@ impl Call {
         }
     }
 
-    /// The target of a rename that may replace an inode.
     async fn find_replaced(&self, to: &Location, freshness: Freshness) -> Result<Target, Errno> {
         if freshness == Freshness::Nearest {
             return Ok(self.find_nearest(to).await.map_or(Target::Free, Target::Replaced));
@@ -137,8 +123,7 @@ impl Call {
         }
     }
 
-    /// The target of a rename that must not replace an inode. The first try makes no lookup. If the name exists, the
-    /// cluster refuses that try as `Raced`, and the second one fails with `EEXIST`.
+    /// The first try makes no lookup. If the name exists, the cluster refuses that try as `Raced`.
     async fn expect_free(&self, to: &Location, freshness: Freshness) -> Result<Target, Errno> {
         if freshness == Freshness::Nearest {
             return Ok(Target::Free);
@@ -150,8 +135,7 @@ impl Call {
         }
     }
 
-    /// Prepare the reply to a rename of `moved`. The kernel moves its cached names itself, with their remaining cache
-    /// time. The mount's records of those names, the *grants*, must follow.
+    /// The kernel moves its cached names itself, and their grants must follow.
     async fn prepare_rename_reply(
         &self,
         from: &Location,
@@ -170,17 +154,14 @@ impl Call {
         self.update_name_grants(&[ChangedName::Moved { from, to }, target_name]).await;
     }
 
-    /// Update the mount's records of an inode that has moved to the name `to`.
     fn record_move(&self, ino: Ino, to: &Location, nodes: RenameNodes) {
         self.mounted.kernel.directory_nodes().note_rename(ino, nodes.from, nodes.to);
-        // For a while after a move, the kernel may not cache the inode's name.
         self.inodes().with(ino, |inode| {
             inode.note_move();
             inode.move_shared_name(to);
         });
-        // The mount removes a draft of `keelfs update --rename` at its close, unless the draft has been renamed.
         self.mounted.files.drafts().note_rename(ino);
-        // Some files of databases are recognized by their names, and a program may open the new name without a lookup.
+        // A program may open the new name without a lookup.
         self.record_name_for_locks(ino, to);
     }
 }

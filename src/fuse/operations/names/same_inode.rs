@@ -18,7 +18,6 @@ use keelfs_fs::{Attributes, FileKind, Location};
 use keelfs_proxy::ask;
 
 impl Call {
-    /// Record a name that the kernel is about to get, because it may be the source of a rename.
     pub(super) fn note_possible_source(&self, source: Source, is_cached: bool) {
         // Any thread can use a cached name without a lookup, and the threads without an id cannot be told apart.
         if is_cached || self.tid == UNKNOWN_THREAD {
@@ -28,7 +27,6 @@ impl Call {
     }
 
     /// `ESTALE` if the caller may be renaming the inode that it has `found`, from a name that the inode has lost.
-    /// `previous`: the caller's previous lookups.
     pub(super) async fn check_not_source(
         &self,
         at: &Location,

@@ -1,9 +1,5 @@
-//! Checks the permission to read, write or execute an inode, as the kernel would with current attributes.
-//!
-//! The kernel normally makes this check itself, by its own copy of the attributes. But that copy [can be old](super).
-//! For example, another mount runs `chmod 600`, and the kernel discards the reply with the new mode, because another
-//! thread has updated the copy meanwhile. The kernel then permits an open by the old mode, so the mount must refuse it.
-//! Root, whom a mode does not normally restrict, is exempt from such repeated checks.
+//! Checks the permission to read, write or execute an inode, as the kernel would with current attributes. Root, whom a
+//! mode does not normally restrict, is exempt from repeated checks.
 
 use crate::abi::translate::OPENS_TO_EXECUTE;
 use crate::callers::rights::{self, EXECUTE, READ, WRITE};
@@ -12,7 +8,6 @@ use fuser::Errno;
 use keelfs_fs::{Attributes, Credentials, Ino};
 use std::ffi::OsStr;
 
-/// The extended attribute with the access list of an inode.
 pub const ACCESS_LIST: &str = "system.posix_acl_access";
 
 impl Call {
@@ -29,8 +24,7 @@ impl Call {
         }
     }
 
-    /// Check the permissions again if somebody else has changed them, because the kernel may have discarded the reply
-    /// that said so ([`coherence`](crate::operations::coherence)).
+    /// Check the permissions again if somebody else has changed them.
     pub async fn check_new_permissions(&self, ino: Ino, wanted: u32) -> Result<(), Errno> {
         if self.credentials.uid == 0 {
             return Ok(());
@@ -40,8 +34,7 @@ impl Call {
         self.check_access(&inode, wanted).await
     }
 
-    /// Check the current permissions of a directory. [While the majority was lost](crate::operations::waiting), the
-    /// mount has given the kernel the last known permissions, and the kernel has admitted the caller by those.
+    /// For a caller that the kernel has admitted by the [last known](crate::operations::waiting) permissions.
     pub async fn check_current_access(&self, directory: Ino, wanted: u32) -> Result<(), Errno> {
         if self.credentials.uid == 0 {
             return Ok(());
@@ -50,7 +43,6 @@ impl Call {
     }
 }
 
-/// The permission bits that an open with these flags needs.
 pub fn wanted_by_open(flags: i32) -> u32 {
     let wanted = match flags & libc::O_ACCMODE {
         _ if flags & OPENS_TO_EXECUTE != 0 => EXECUTE,
@@ -62,9 +54,6 @@ pub fn wanted_by_open(flags: i32) -> u32 {
 }
 
 /// Whether the mode permits the open, whatever supplementary groups the caller has.
-///
-/// This is for an open with `O_CREAT` that finds that another mount has just created the file. The kernel has then
-/// checked only the permission to create a file, and not the mode of the existing one.
 pub fn mode_permits_open(file: &Attributes, caller: Credentials, flags: i32) -> bool {
     let wanted = wanted_by_open(flags);
     let grants = |bits: u32| bits & wanted == wanted;
@@ -76,7 +65,6 @@ pub fn mode_permits_open(file: &Attributes, caller: Credentials, flags: i32) -> 
     } else if caller.gid == file.gid {
         group_may
     } else {
-        // The caller may or may not be in the file's group, so both sets of bits must permit the open.
         group_may && others_may
     }
 }

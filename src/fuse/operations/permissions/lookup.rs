@@ -1,14 +1,8 @@
 //! Checks a lookup again if the kernel may have permitted it by outdated attributes of the directory.
 //!
-//! Before a lookup, the kernel checks the permission to *search* the directory (the bit `x`). That check can be wrong:
-//!
-//! 1. Another mount changes the directory's mode from 755 to 700.
-//! 2. A thread of another user resolves a path, and the kernel asks for the directory's attributes.
-//! 3. The mount replies with 700. But the kernel [discards](crate::operations::coherence) that reply, because another
-//!    thread has updated the inode meanwhile.
-//! 4. The kernel permits the search by the mode 755, and sends the lookup.
-//!
-//! So in step 3 the mount records that a *recheck* is due for this thread, and in step 4 it makes the check itself.
+//! The kernel asks for the directory's attributes before a lookup, but may discard the reply, and permit the search by
+//! the old mode. So with that reply the mount records that a *recheck* is due for this thread, and at the lookup it
+//! makes the check itself.
 
 use crate::callers::rights::EXECUTE;
 use crate::operations::call::Call;
@@ -17,13 +11,10 @@ use keelfs_fs::{Attributes, FileKind, Ino};
 use std::time::Instant;
 
 impl Call {
-    /// The caller is about to get these attributes. If they are those of a directory with new permissions, record that
-    /// a recheck is due at the caller's next lookup in that directory. Root, whom a mode does not normally restrict,
-    /// gets no recheck.
+    /// The caller is about to get these attributes.
     ///
     /// The mount must not simply check all lookups. overlayfs repeats lookups in its layers without the kernel's check,
-    /// and with the id of a user who may have no access to the layer. If the mount checked those lookups, it would
-    /// wrongly refuse them.
+    /// and with the id of a user who may have no access to the layer.
     pub fn require_lookup_check_if_permissions_changed(&self, inode: &Attributes) {
         if self.credentials.uid == 0 || inode.kind != FileKind::Directory {
             return;
@@ -36,12 +27,7 @@ impl Call {
         }
     }
 
-    /// Check the permission to search this directory, if the kernel may have checked it with old attributes. That is so
-    /// in two cases:
-    ///
-    /// * While the cluster had no majority, the mount gave the caller the last known attributes, and marked the caller
-    ///   as [*unchecked*](crate::operations::waiting).
-    /// * [`Call::require_lookup_check_if_permissions_changed`] has recorded that a recheck is due.
+    /// Check the permission to search this directory, if the caller is unchecked, or a recheck is due.
     ///
     /// The mark or the due recheck is removed only after the check has passed. If the lookup of a name in the kernel's
     /// cache fails, Linux 6.1 repeats the lookup without a new check (`fuse_dentry_revalidate`), and the repetition

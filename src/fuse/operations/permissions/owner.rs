@@ -8,29 +8,23 @@ use crate::operations::call::Call;
 use fuser::Errno;
 use keelfs_fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange};
 
-/// The id that the kernel assigns to no user. It stands in for a caller that has no id.
-///
-/// It has a second use. The state machine lets a write by root keep the file's set-ID bits. If the bits must be
-/// cleared, the mount therefore sends root's write with this id.
+/// The id that the kernel assigns to no user. It stands in for a caller that has no id, and for root in a write that
+/// must clear the set-ID bits.
 pub const NOBODY: u32 = u32::MAX;
 
 impl Call {
-    /// Check a change of mode, owner or times against the current owner.
-    ///
-    /// For a call such as `fchmod`, the kernel does not ask for the attributes first, and compares the caller with the
-    /// owner that it last saw. Without this check, a former owner could still give others access to the file.
+    /// For a call such as `fchmod`, the kernel compares the caller with the owner that it last saw. Without this check,
+    /// a former owner could still give others access to the file.
     pub async fn check_set_attributes(&self, ino: Ino, changes: &AttributeChanges) -> Result<(), Errno> {
         let AttributeChanges { mode, uid, gid, size: _, atime, mtime } = changes;
         let sets_owner = uid.is_some() || gid.is_some();
-        // Only an explicit time is reserved for the owner. Whoever may write to a file may set its times to "now".
+        // Whoever may write to a file may set its times to "now".
         let sets_times = [atime, mtime].into_iter().any(|time| matches!(time, Some(TimeChange::To(_))));
         let is_reserved_for_owner = sets_owner || mode.is_some() || sets_times;
         if self.credentials.uid == 0 || !is_reserved_for_owner {
             return Ok(());
         }
         let file = self.attributes(ino).await?;
-        // The capability `CAP_CHOWN` permits a `chown` of another user's file. Without it, the caller must be the
-        // owner.
         if sets_owner && rights::may_change_owner(self.tid, self.credentials, &file) {
             Ok(())
         } else {
@@ -45,9 +39,6 @@ impl Call {
         if is_owner { Ok(()) } else { Err(Errno::EPERM) }
     }
 
-    /// `EPERM` unless the caller owns the file, or has the capability `CAP_FOWNER`. Root whose capabilities cannot be
-    /// read passes too.
-    ///
     /// [`Call::check_owner`] lets root pass in any case, because the kernel has already checked root's capability. This
     /// function is for changes that only keelfs reserves for the owner, so that the kernel has not made that check.
     pub fn check_owner_strictly(&self, file: &Attributes) -> Result<(), Errno> {
@@ -57,12 +48,11 @@ impl Call {
         if is_owner { Ok(()) } else { Err(Errno::EPERM) }
     }
 
-    /// Check a change of an extended attribute `user.keelfs.*` that is made under its alias `keelfs.*`.
+    /// Check a change of an attribute `user.keelfs.*` that is made under its short name `keelfs.*`.
     ///
     /// Everybody may write to a symbolic link, and to a directory such as `/tmp`. The kernel therefore restricts
-    /// `user.*` on links and on sticky directories, but it does not know the alias. So on those inodes, the mount lets
-    /// only the owner use the alias. Otherwise every user could let the links of others expire, or set a time to live
-    /// for new files in `/tmp`.
+    /// `user.*` on links and on sticky directories, but it does not know the short name. Without this check, every user
+    /// could let the links of others expire, or set a time to live for new files in `/tmp`.
     pub async fn check_change_by_short_name(&self, ino: Ino) -> Result<(), Errno> {
         let attributes = self.attributes(ino).await?;
         let is_open_to_all = match attributes.kind {
@@ -73,11 +63,9 @@ impl Call {
         if is_open_to_all { self.check_owner_strictly(&attributes) } else { Ok(()) }
     }
 
-    /// Check a change of an attribute `security.*`, which needs an administrator.
-    ///
     /// Linux 6.1 skips its own check of `security.*` if the security module `bpf` is active, as on Debian
-    /// (`security_inode_setxattr`). Any user could then change the access lists that Samba stores there, and enforces
-    /// on other machines. Root needs no capability here, because overlayfs copies attributes for root in a container.
+    /// (`security_inode_setxattr`). Any user could then change the access lists that Samba stores there. Root needs no
+    /// capability here, because overlayfs copies attributes for root in a container.
     pub fn check_security_change(&self) -> Result<(), Errno> {
         let is_allowed = self.credentials.uid == 0 || rights::is_administrator(self.tid, self.credentials);
         if is_allowed { Ok(()) } else { Err(Errno::EPERM) }

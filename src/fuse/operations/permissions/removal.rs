@@ -1,7 +1,4 @@
 //! Checks that the caller may remove or rename the entries of a directory, or let a file expire.
-//!
-//! In a *sticky* directory, such as `/tmp`, an unprivileged user may remove a file only if that user owns the file or
-//! the directory.
 
 use crate::abi::errno::{CallKind, of_failure};
 use crate::callers::mounts::{self, MountPoint};
@@ -15,33 +12,30 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 impl Call {
-    /// Check that the caller may remove this file, in case the directory is sticky. The kernel has checked the file
-    /// that it saw at the name, but another mount may have replaced that file since.
+    /// For a sticky directory, the kernel has checked the file that it saw at the name, but another mount may have
+    /// replaced that file since.
     ///
-    /// If the caller may not, the error is `ESTALE`, which makes the kernel look up the name and check again. The
-    /// kernel retries only once, and a second `ESTALE` would reach the program. So the error must rest on current
-    /// attributes.
+    /// The error is `ESTALE`, which makes the kernel look up the name and check again. The kernel retries only once, so
+    /// the error must rest on current attributes.
     pub async fn check_remove(&self, directory: Ino, file: &Attributes) -> Result<(), Errno> {
         let uid = self.credentials.uid;
         if uid == 0 || uid == file.uid {
             return Ok(());
         }
 
-        // First `peek` at the state of the connected node, which needs no majority but may be stale. That is enough to
-        // permit the removal, because the kernel has already checked the directory. It is not enough to refuse it.
+        // A stale state is enough to permit the removal, because the kernel has already checked the directory. It is
+        // not enough to refuse it.
         let peeked = self.proxy().peek(Query::Attributes { ino: directory }, self.deadline).await;
         let peeked = peeked.map_err(|failure| of_failure(&failure, CallKind::Change)).and_then(typed)?;
         if !is_restricted(&peeked, file, uid) || rights::may_override_sticky(self.tid, self.credentials, file) {
             return Ok(());
         }
 
-        // The removal seems forbidden, and no capability permits it. Confirm that with linearizable queries.
         let directory = self.ask_for_change(ask::attributes(directory)).await?;
         let file = self.ask_for_change(ask::attributes(file.ino)).await?;
         if is_restricted(&directory, &file, uid) { Err(Errno::ESTALE) } else { Ok(()) }
     }
 
-    /// [`Call::check_may_expire`], if this change sets an expiry.
     pub async fn check_expiry_change(&self, ino: Ino, expiry: ExpiryChange) -> Result<(), Errno> {
         match expiry {
             ExpiryChange::Keep | ExpiryChange::Clear => Ok(()),
@@ -74,7 +68,7 @@ impl Call {
         }
     }
 
-    /// Check that the caller may remove the only name of a file. No query tells the directories of further names.
+    /// No query tells the directories of further names.
     async fn check_all_names_removable(&self, file: &Attributes) -> Result<(), Errno> {
         if file.kind != FileKind::Directory && file.nlink > 1 {
             return Err(Errno::EPERM);
@@ -125,15 +119,13 @@ impl Call {
         }
     }
 
-    /// Check that the caller may run a *transaction*, which changes several names of this directory in one command. The
-    /// caller must have the rights to take the same steps with `rename(2)` and `unlink(2)`. A transaction arrives as an
-    /// extended attribute, so the kernel has checked only that the caller may write.
+    /// The caller must have the rights to take the steps of the transaction with `rename(2)` and `unlink(2)`. A
+    /// transaction arrives as an extended attribute, so the kernel has checked only that the caller may write.
     pub async fn check_entries_change(&self, ino: Ino, steps: &[Step]) -> Result<(), Errno> {
         let directory = self.ask_for_change(ask::attributes(ino)).await?;
         if directory.kind != FileKind::Directory {
             return Err(Errno::ENOTDIR);
         }
-        // In a sticky directory, only the owner of the directory may run a transaction, or a caller with `CAP_FOWNER`.
         if directory.mode & libc::S_ISVTX != 0 {
             self.check_owner_strictly(&directory)?;
         }
@@ -151,20 +143,18 @@ impl Call {
         Ok(())
     }
 
-    /// `EPERM` if the sticky bit keeps the caller from removing this file. Each file of a transaction needs this check,
-    /// although the directory has passed: in a user namespace, the caller's capability covers only the inodes whose ids
-    /// are mapped there.
+    /// Each file of a transaction needs this check, although the directory has passed: in a user namespace, the
+    /// caller's capability covers only the inodes whose ids are mapped there.
     fn check_sticky_file(&self, directory: &Attributes, file: &Attributes) -> Result<(), Errno> {
         if !is_restricted(directory, file, self.credentials.uid) {
             return Ok(());
         }
-        // Capabilities are read from `/proc`. If the caller is not listed there but has uid 0, assume that it has all.
         let has_capability = rights::may_override_sticky(self.tid, self.credentials, file)
             || rights::is_unknown_root(self.tid, self.credentials);
         if has_capability { Ok(()) } else { Err(Errno::EPERM) }
     }
 
-    /// `EBUSY` if one of the `mount_points` may be at this name, because a mount point cannot be removed or renamed.
+    /// A mount point cannot be removed or renamed.
     async fn check_no_mount_point(
         &self,
         directory: Ino,
@@ -183,11 +173,10 @@ impl Call {
         Ok(())
     }
 
-    /// Whether `directory` may be the parent of `path`, which begins at the top directory of this mount. If the parent
-    /// cannot be looked up, the answer is yes, to be safe.
+    /// `path` begins at the top directory of this mount. If its parent cannot be looked up, the answer is yes, to be
+    /// safe.
     async fn may_be_parent_of(&self, directory: Ino, path: &Path) -> bool {
         let Some(parent) = path.parent() else { return true };
-        // The mount may show only a subdirectory of the cluster's tree, so the path of that subdirectory comes first.
         let mut parts: Vec<&[u8]> = self.mounted.root.path.iter().map(|name| name.as_bytes()).collect();
         parts.push(parent.as_os_str().as_bytes());
         let parent_in_tree = parts.join(&b'/');

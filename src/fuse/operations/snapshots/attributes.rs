@@ -1,8 +1,5 @@
 //! The attributes that the kernel gets for `.snapshots`, and for the inodes in it.
 //!
-//! The mount makes up a directory [`.snapshots`](super) in each *live* directory, which is one outside of snapshots.
-//! The kernel knows `.snapshots` and all inodes in it by made-up inode numbers, called *aliases*.
-//!
 //! Programs in a snapshot may have security flaws that were fixed since. So files have no set-ID bits here, and devices
 //! are hidden. For the same reason, [`super::queries`] hides file capabilities.
 
@@ -13,19 +10,18 @@ use fuser::Errno;
 use keelfs_fs::{Attributes, FileKind, Ino, Query};
 
 impl Call {
-    /// The attributes of an inode as the cluster has them, with none of the changes below. `ino` is not an alias.
+    /// `ino` is not an alias.
     pub(super) async fn cluster_attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
         typed(self.query_proxy(Query::Attributes { ino }).await?)
     }
 
-    /// The attributes of `.snapshots` in this live directory. Its mode and owner express the mount option `snapshots`,
-    /// so that the kernel enforces who may enter.
+    /// The mode and the owner of `.snapshots` express the mount option `snapshots`, so that the kernel enforces who may
+    /// enter.
     pub(super) fn as_snapshots_directory(&self, live: Attributes) -> Attributes {
         let access = self.mounted.options.snapshots;
         let allowed_bits = if access == SnapshotAccess::All { 0o777 } else { 0o700 };
-        // Add the rights to list and to search to the live directory's mode. Then keep only the bits of those who may
-        // enter: everybody, or the owner `uid`. The write bits stay, because a program may create a name in
-        // `.snapshots`, which then becomes a real directory (`super::real`).
+        // The write bits stay, because a program may create a name in `.snapshots`, which then becomes a real
+        // directory.
         let mode = (live.mode | 0o555) & allowed_bits;
         let uid = if access == SnapshotAccess::Root { self.private_owner().unwrap_or(0) } else { live.uid };
         // Programs such as `find` take a directory's link count of 1 to mean an unknown number of subdirectories.
@@ -33,14 +29,12 @@ impl Call {
     }
 }
 
-/// The attributes that the kernel gets for an inode of a snapshot: with an alias as its number, and without set-ID
-/// bits unless it is a directory. `from`: any alias within the same `.snapshots`.
+/// `from`: any alias within the same `.snapshots`.
 pub fn for_kernel(from: Alias, found: Attributes) -> Attributes {
     let privileges = if found.kind == FileKind::Directory { 0 } else { libc::S_ISUID | libc::S_ISGID };
     Attributes { ino: Alias { ino: found.ino, ..from }.number(), mode: found.mode & !privileges, ..found }
 }
 
-/// Whether this is a device in a snapshot, which lookups and listings leave out.
 pub fn is_hidden(attributes: &Attributes) -> bool {
     is_alias(attributes.ino) && matches!(attributes.kind, FileKind::CharDevice | FileKind::BlockDevice)
 }

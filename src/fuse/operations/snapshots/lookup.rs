@@ -1,12 +1,4 @@
 //! Looks up `.snapshots` and the names below it, and decides who may see them.
-//!
-//! The mount [makes up](super) a directory `.snapshots` in each directory: `docs/.snapshots/monday/report` is the file
-//! `docs/report` in the snapshot `monday`. The inodes outside of snapshots are *live*.
-//!
-//! The kernel knows `.snapshots` and all that is in it by made-up inode numbers. Each number is the hash of an
-//! [`Alias`], which has two parts: the cluster's inode `ino`, here that of `report` in the snapshot, and the live
-//! directory whose `.snapshots` was entered, here `docs`. In the alias of `docs/.snapshots` itself, both parts are
-//! `docs`.
 
 use super::attributes::{for_kernel, is_hidden};
 use crate::callers::intent;
@@ -35,7 +27,6 @@ impl Call {
         self.alias_entry(Alias::of_snapshots_directory(directory), self.as_snapshots_directory(live)).await
     }
 
-    /// Whether the mount option `snapshots` lets the caller see the made-up entry.
     fn may_see_snapshots(&self) -> bool {
         let is_allowed = match self.mounted.options.snapshots {
             SnapshotAccess::Off => false,
@@ -45,7 +36,7 @@ impl Call {
             }
             SnapshotAccess::Owner | SnapshotAccess::All => true,
         };
-        // The replay process, which repeats the changes of other mounts for inotify, sees only real entries.
+        // The replay process sees only real entries.
         is_allowed && !self.mounted.replay.is_replay(self.tid)
     }
 
@@ -56,8 +47,7 @@ impl Call {
         is_private.then(|| user.as_raw())
     }
 
-    /// Whether to hide the made-up `.snapshots` from this caller, because it would be useless and could do harm. It is
-    /// useless if only the owner may open it, and the caller is another user. If other users may write to `directory`,
+    /// The made-up `.snapshots` is useless to a caller that may not open it. If other users may write to `directory`,
     /// it would also keep them from creating a real entry of that name.
     fn is_snapshots_entry_in_the_way(&self, directory: &Attributes) -> bool {
         let is_owner_or_root = self.credentials.uid == directory.uid || self.credentials.uid == 0;
@@ -66,15 +56,13 @@ impl Call {
         is_useless && others_may_write
     }
 
-    /// Whether the caller is about to create `.snapshots`, which the kernel would refuse if the lookup found the name.
-    /// The request does not say so, but `/proc` shows the caller's system call.
+    /// The kernel would refuse to create `.snapshots` if the lookup found the name.
     async fn is_creating_snapshots_entry(&self) -> bool {
         let tid = self.tid;
         let created_name = tokio::task::spawn_blocking(move || intent::created_name(tid)).await.unwrap_or(None);
         created_name.is_some_and(|name| name == SNAPSHOTS)
     }
 
-    /// Look up a name in `.snapshots`, or in a directory of a snapshot.
     pub async fn lookup_in_alias(&self, parent: Alias, name: Name) -> Result<Entry, Errno> {
         let query = Query::Lookup { parent: parent.ino, name: name.clone() };
         let found: Attributes = if parent.is_snapshots_directory() {
@@ -85,15 +73,13 @@ impl Call {
         } else {
             typed(self.lookup_and_prefetch(parent.ino, &query).await?)?
         };
-        // The kernel gets the alias's number, and no set-ID bits except on directories. Devices are hidden.
         let attributes = for_kernel(parent, found);
         if is_hidden(&attributes) {
             return Err(Errno::ENOENT);
         }
-        // The inode is reached through the same `.snapshots` as its parent.
         let entry = self.alias_entry(Alias { ino: found.ino, ..parent }, attributes).await?;
-        // Attributes never change in a snapshot, so the kernel may cache them. An `Entry` without a query would forbid
-        // that. The query need not have been run, because an alias has a fixed cache time.
+        // Attributes never change in a snapshot, so the kernel may cache them. The query need not have been run,
+        // because an alias has a fixed cache time.
         Ok(Entry { query: Some(query), ..entry })
     }
 
@@ -116,8 +102,8 @@ impl Call {
         if closed_then.is_subset(&closed_now) { Ok(()) } else { Err(Errno::EACCES) }
     }
 
-    /// The directories above this one, within the mount, that the caller may not search. Each is named by its live
-    /// inode, so that the result for a snapshot can be compared with that for the live tree.
+    /// Each directory is named by its live inode, so that the result for a snapshot can be compared with that for the
+    /// live tree.
     async fn closed_parents(&self, mut directory: Ino) -> Result<HashSet<Ino>, Errno> {
         let mut closed = HashSet::new();
         while ![self.mounted.root.ino(), Ino::ROOT].contains(&directory.live()) {
@@ -133,11 +119,10 @@ impl Call {
         Ok(closed)
     }
 
-    /// The reply to a lookup that has found this alias. `EOVERFLOW`: the alias's number, which is a hash, already
-    /// stands for another inode.
+    /// `EOVERFLOW`: the alias's number already stands for another inode.
     async fn alias_entry(&self, alias: Alias, attributes: Attributes) -> Result<Entry, Errno> {
-        // The mount remembers an alias only while it counts a reference to the alias. `entry` counts the kernel's
-        // reference. Until then, this guard holds a temporary one.
+        // The mount remembers an alias only while it counts a reference to it. This guard holds one until `entry`
+        // counts the kernel's.
         let _reference = self.handles().count_alias(alias).ok_or(Errno::EOVERFLOW)?;
         self.entry(attributes).await
     }

@@ -1,15 +1,5 @@
-//! Answers the queries about `.snapshots`, and about the inodes in it.
-//!
-//! The kernel knows these inodes by made-up numbers, their [*aliases*](crate::files::alias). An alias stands for two
-//! inodes. For `docs/.snapshots/monday/report`, they are:
-//!
-//! * `ino`: the cluster's number for `report` in the snapshot `monday`.
-//! * `entered`: `docs`, whose `.snapshots` the path has entered. That is a *live* directory: one outside of snapshots.
-//!
-//! The mount asks the cluster about `ino`, and turns the inode numbers in the answer into aliases again.
-//!
-//! The cluster has no directory `.snapshots`, so the mount makes up the answers about it. In the alias of
-//! `docs/.snapshots`, both `ino` and `entered` are `docs`.
+//! Answers the queries about aliases. The mount asks the cluster about the real inode, and turns the numbers in the
+//! answer into aliases again. It makes up the answers about `.snapshots` itself.
 
 use super::attributes::for_kernel;
 use crate::files::alias::Alias;
@@ -20,18 +10,15 @@ use keelfs_fs::{Answer, CAPABILITIES, DirectoryEntry, Ino, Query, SnapshotEntry}
 use keelfs_proxy::ask;
 
 impl Call {
-    /// Answer a query about an alias, with the numbers that the kernel knows.
     pub async fn query_alias(&self, alias: Alias, query: Query) -> Result<Answer, Errno> {
-        // Redirect the query to the cluster's inode.
         match query.about(alias.ino) {
             query if alias.is_snapshots_directory() => self.query_snapshots_directory(alias, query).await,
-            // The parent of `docs/.snapshots/monday` is `.snapshots`. But to the cluster, `monday` is an old version of
-            // `docs`, so the cluster would answer with the parent of `docs`.
+            // The parent of `docs/.snapshots/monday` is `.snapshots`, but the cluster would answer with the parent of
+            // `docs`.
             Query::Parent { ino } if ino.live() == alias.entered => {
                 Ok(Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(alias.entered).await?)))
             }
-            // A program in a snapshot may have security flaws that were fixed since, and so must get no privileges.
-            // Hide the attribute with its file capabilities, both the value and the name in the list.
+            // A program in a snapshot must get no privileges.
             Query::Xattr { name, .. } if name == CAPABILITIES => Err(Errno::NO_XATTR),
             query @ Query::ListXattrs { .. } => {
                 let names: Bytes = typed(self.query_proxy(query).await?)?;
@@ -44,15 +31,14 @@ impl Call {
         }
     }
 
-    /// Answer a query about `.snapshots` itself, which the cluster does not have. The query's `ino` is the live
-    /// directory that contains `.snapshots`.
+    /// The query's `ino` is the live directory that contains `.snapshots`.
     async fn query_snapshots_directory(&self, alias: Alias, query: Query) -> Result<Answer, Errno> {
         Ok(match query {
             Query::Attributes { ino } => {
                 Answer::Attributes(self.as_snapshots_directory(self.cluster_attributes(ino).await?))
             }
             Query::Parent { ino } => Answer::Attributes(self.cluster_attributes(ino).await?),
-            // Each snapshot is one entry. Its log index serves as the cookie, the position in the listing.
+            // The log index of a snapshot serves as its cookie.
             Query::ReadDirectory { ino, after, .. } => {
                 let entry = |snapshot: SnapshotEntry| DirectoryEntry {
                     name: snapshot.name,
@@ -60,7 +46,6 @@ impl Call {
                     attributes: for_kernel(alias, snapshot.directory),
                 };
                 let later = self.snapshots(ino).await?.into_iter().filter(|snapshot| snapshot.index.0 > after);
-                // `end` is an upper limit for the cookies of the entries that a listing shows. This listing needs none.
                 Answer::Directory { entries: later.map(entry).collect(), end: u64::MAX }
             }
             Query::ListXattrs { .. } => Answer::Bytes(Bytes::new()),
@@ -69,8 +54,7 @@ impl Call {
         })
     }
 
-    /// The answer from the proxy's cache, if it has one. Unlike [`Call::cached`], this accepts a query about an alias,
-    /// and then answers with aliases.
+    /// As [`Call::cached`], for a query that may be about an alias.
     pub fn cached_for_kernel(&self, query: &Query) -> Option<Result<Answer, Errno>> {
         let Some(alias) = self.handles().alias(query.inode()?) else { return self.cached(query) };
         let answer = self.cached(&query.about(alias.ino))?;
@@ -81,7 +65,6 @@ impl Call {
         Some(answer.map(|answer| answer.map_attributes(|found| for_kernel(alias, found))))
     }
 
-    /// The number in the cluster of an inode that the kernel knows.
     pub fn cluster_ino(&self, ino: Ino) -> Ino {
         self.handles().alias(ino).map_or(ino, |alias| alias.ino)
     }

@@ -1,13 +1,8 @@
 //! Replaces the made-up `.snapshots` by a real directory, when a program changes it.
 //!
-//! On a mount, each directory seems to contain a directory `.snapshots`, which shows its earlier versions. The cluster
-//! has no such directory: the mount [makes it up](super). The kernel knows `.snapshots` and the read-only inodes in it
-//! by made-up numbers, their *aliases*. Ordinary inodes, outside of snapshots, are called *live*. For the alias of
-//! `/a/.snapshots`, `alias.ino` is the live directory `/a`.
-//!
-//! A program may want the name for itself. For example, `rsync` copies a tree that has a directory `.snapshots`, finds
-//! that the target seems to have one already, and creates a file in it. The mount then first creates a real directory
-//! of that name. The program may still have the made-up directory open, so requests about it go to the real one.
+//! For example, `rsync` copies a tree that has a directory `.snapshots`, finds that the target seems to have one
+//! already, and creates a file in it. The program may still have the made-up directory open, so requests about it go to
+//! the real one.
 
 use crate::callers::rights::{EXECUTE, WRITE};
 use crate::files::alias::{Alias, SNAPSHOTS};
@@ -17,8 +12,8 @@ use fuser::{Errno, INodeNo};
 use keelfs_fs::{AttributeChanges, Attributes, Command, FileKind, Ino, Name, NewNode, Query};
 
 impl Call {
-    /// The live inode that a request changes, or in which it creates a name. If the request names the made-up
-    /// `.snapshots`, as those of `rsync` and `git` may, a real directory is first created in its place.
+    /// The live inode that a request changes, or in which it creates a name. For the made-up `.snapshots`, a real
+    /// directory is first created in its place.
     pub async fn ino_to_change(&self, number: INodeNo) -> Result<Ino, Errno> {
         if let Some(alias) = self.handles().alias(self.ino(number))
             && alias.is_snapshots_directory()
@@ -28,24 +23,20 @@ impl Call {
         self.live_ino(number).await
     }
 
-    /// The live inode for a request that cannot work on snapshots. For an alias this fails with `EROFS`, unless the
-    /// alias is a `.snapshots` that a real directory has replaced.
+    /// For an alias this fails with `EROFS`, unless the alias is a `.snapshots` that a real directory has replaced.
     pub async fn live_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
         let Some(alias) = self.handles().alias(self.ino(number)) else { return Ok(self.ino(number)) };
         let real = Box::pin(self.real_directory(alias)).await?.ok_or(Errno::EROFS)?;
-        // The kernel takes the alias and the real directory for two directories, and caches names in each. If this
-        // request changes a name, the kernel updates only the names of the alias. Those of the real directory would
-        // become wrong, so wait until they have expired.
+        // The kernel takes the alias and the real directory for two directories. If this request changes a name, the
+        // kernel updates only the cached names of the alias.
         self.wait_until_no_name_is_cached(real).await;
         Ok(real)
     }
 
     /// The real directory that has taken the place of this `.snapshots`, for programs that still have the alias open.
-    /// `None`: there is no such directory, or the alias is not `.snapshots` itself.
     ///
-    /// The kernel has checked the permissions of the alias, and not those of the real directory. So only root and the
-    /// real directory's owner get the directory, and only if they may write to it. All other callers get `ESTALE`,
-    /// which makes the kernel look the name up again.
+    /// The kernel has checked only the permissions of the alias. So only root and the real directory's owner get the
+    /// directory. All other callers get `ESTALE`, which makes the kernel look the name up again.
     pub async fn real_directory(&self, alias: Alias) -> Result<Option<Ino>, Errno> {
         if !alias.is_snapshots_directory() {
             return Ok(None);
@@ -63,19 +54,19 @@ impl Call {
         Ok(Some(real.ino))
     }
 
-    /// Create a real directory `.snapshots`. As far as possible, it gets the mode and the owner that the alias has
-    /// shown, because a program that has seen the wanted values there will not set them again.
+    /// As far as possible, the directory gets the mode and the owner that the alias has shown, because a program that
+    /// has seen the wanted values there will not set them again.
     async fn make_real(&self, parent: Ino) -> Result<(), Errno> {
         let parent_attributes = self.cluster_attributes(parent).await?;
         let name = Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?;
         self.check_access(&parent_attributes, WRITE | EXECUTE).await?;
 
         let Attributes { mode, uid, gid, .. } = self.as_snapshots_directory(parent_attributes);
-        // With `snapshots=all`, `mode` has the write bits of the parent, and so may let everybody write. The umask
-        // removes that bit. (If the parent has a default ACL, that ACL applies instead of the umask.)
+        // With `snapshots=all`, `mode` may let everybody write. The umask removes that bit, unless the parent has a
+        // default ACL.
         let make = Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0o002 };
         let real: Attributes = match self.submit(make).await {
-            // The name already exists in the cluster, as after an earlier request through the same alias.
+            // An earlier request through the same alias may have created it.
             Err(Errno::EEXIST) => return Ok(()),
             made => typed(made?)?,
         };

@@ -1,11 +1,8 @@
-//! Lets a process end during an *outage*: while the majority is lost, and the mount option `hard` makes calls wait.
+//! Lets a process end during an outage.
 //!
 //! An exit closes the files of the process, and waits until their locks are released and their mapped pages are written
-//! back. Both need the majority, and no signal ends these waits. So without the exceptions made here, a program that is
-//! killed during an outage would stay until the majority is back.
-//!
-//! Each wait below gives [`Call::current_or_substitute`] the normal work, and a closure `give_up` that runs only in an
-//! outage. When `give_up` returns, the request succeeds although the work has not finished.
+//! back. Both need the majority, and no signal ends these waits. So when `give_up` returns, the request succeeds
+//! although its work has not finished.
 
 use crate::operations::call::Call;
 use crate::outage::Outage;
@@ -15,12 +12,10 @@ use keelfs_fs::Ino;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How often a request checks whether the processes that wait for it are exiting.
 const EXIT_POLL: Duration = Duration::from_millis(500);
 
 impl Call {
-    /// Wait until the locks that a close ends are `released`. An exiting caller does not wait through an outage, and
-    /// the release continues in the background.
+    /// An exiting caller does not wait through an outage, and the release continues in the background.
     pub async fn await_release(&self, released: impl Future) -> Result<(), Errno> {
         let current = async {
             let released = tokio::time::timeout_at(self.deadline.into(), released).await;
@@ -33,8 +28,7 @@ impl Call {
         self.current_or_substitute(current, give_up).await
     }
 
-    /// Wait until pages of this file are `written` back. During an outage, the mount gives up the pages of an
-    /// [abandoned index](Call::is_abandoned_index).
+    /// During an outage, the mount gives up the pages of an [abandoned index](Call::is_abandoned_index).
     pub(in crate::operations) async fn await_write_back_unless_abandoned(
         &self,
         ino: Ino,
@@ -47,9 +41,8 @@ impl Call {
         self.current_or_substitute(written, give_up).await
     }
 
-    /// Whether the file is the shared index of an SQLite or LMDB database, which this mount has
-    /// [claimed](crate::locks::claims) for itself, and all threads of all processes that have locked it are exiting.
-    /// No data is lost with the pages of that file, because its next user builds the index anew.
+    /// Whether the file is a claimed index, and all threads of all processes that have locked it are exiting. No data
+    /// is lost with its pages, because its next user builds the index anew.
     fn is_abandoned_index(&self, ino: Ino) -> bool {
         let lockers = self.mounted.fencing.lockers(ino);
         let is_claimed = self.mounted.locks.claim_session(ino).is_some();
@@ -58,8 +51,7 @@ impl Call {
     }
 }
 
-/// Wait until the condition holds. An outage may end during this wait, so the callers include `outage.is_on()` in their
-/// conditions.
+/// An outage may end during this wait, so the conditions include `outage.is_on()`.
 async fn poll_until(condition: impl Fn() -> bool) {
     while !condition() {
         sleep(EXIT_POLL).await;

@@ -1,14 +1,5 @@
-//! `stat`, `opendir` and `statfs`, which tools such as `df` call on a mount point.
-//!
-//! With the mount option `hard`, calls wait while the majority is lost, which is an [*outage*](super). So that those
-//! tools do not hang, these three calls then get the last known answers. For `stat` and `opendir`, that applies only to
-//! the root of a mount.
-//!
-//! Each call has two parts: `current` asks the cluster, and `last_known` runs only during an outage. If `last_known`
-//! has no answer, it returns `KeepWaiting`, and the call goes on waiting for `current`.
-//!
-//! Last known attributes may have outdated permissions, by which the kernel then admits the caller. So the mount marks
-//! such a caller as [*unchecked*](super::unchecked), and checks it again when the majority is back.
+//! `stat`, `opendir` and `statfs`, which tools such as `df` call on a mount point. During an outage, they get the last
+//! known answers. For `stat` and `opendir`, that applies only to the root of a mount.
 
 use super::substitute::{FOREVER, KeepWaiting};
 use super::xattrs::{REMEMBERED_XATTRS, question};
@@ -27,8 +18,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 impl Mounted {
-    /// Fetch the root's attributes, some of its extended attributes, and the capacity once, so that there are last
-    /// known answers even if an outage begins before any program has asked.
+    /// Fetch the last known answers once, in case an outage begins before any program has asked.
     pub async fn prepare_for_outage(self: Arc<Self>) {
         let Some(outage) = self.outage.clone() else { return };
         let root = self.root.ino();
@@ -36,7 +26,6 @@ impl Mounted {
         let deadline = arrived + FOREVER;
         let call = Call { mounted: self, credentials: Credentials::default(), tid: UNKNOWN_THREAD, arrived, deadline };
 
-        // `peek` reads the state of the nearest node, however old it is, and so needs no majority.
         let attributes = call.proxy().peek(ask::attributes(root).query, call.deadline).await;
         if let Ok(attributes) = attributes.and_then(ask::typed) {
             outage.note_first_root(attributes);
@@ -55,8 +44,7 @@ impl Mounted {
 impl Call {
     /// `getattr` and `statx`.
     pub async fn stat(&self, inode: INodeNo, handle: Option<u64>) -> Result<Reported, Errno> {
-        // If the mount shows a subdirectory, `current_ino` looks up which directory is at that path by now. That needs
-        // the cluster, so `last_known` uses the directory that was there last.
+        // `current_ino` needs the cluster, so `last_known` uses the directory that was the root last.
         let current = async { self.get_attributes(self.current_ino(inode).await?, handle).await };
         let last_known = async |outage: &Outage| {
             let attributes = self.last_known_mount_root(outage, inode).await.ok_or(KeepWaiting)?;
@@ -66,8 +54,8 @@ impl Call {
         self.current_or_substitute(current, last_known).await
     }
 
-    /// `opendir`. If the kernel may have checked the open with the last known permissions, the handle is marked as
-    /// unchecked, and each listing through it checks them again.
+    /// If the kernel may have checked the open with the last known permissions, each listing through the handle checks
+    /// them again.
     pub async fn open_directory(&self, inode: INodeNo) -> Result<Opened, Errno> {
         let last_known = async |outage: &Outage| {
             let attributes = self.last_known_mount_root(outage, inode).await.ok_or(KeepWaiting)?;
@@ -76,8 +64,7 @@ impl Call {
         };
         let current = async {
             let opened = self.open_checked(self.ino(inode), libc::O_RDONLY).await?;
-            // The cluster has answered, but the outage may have ended only after the kernel had checked this open with
-            // last known attributes. The caller is then marked as unchecked, and that mark passes to the handle.
+            // The outage may have ended only after the kernel had checked this open.
             Ok(Opened { is_unchecked: self.take_unchecked(self.ino(inode)), ..opened })
         };
         self.current_or_substitute(current, last_known).await
@@ -91,7 +78,6 @@ impl Call {
             }
             Ok(capacity)
         };
-        // Quotas make the answer depend on the inode. If none is remembered for this inode, use that of the root.
         let last_known = async |outage: &Outage| {
             let of_root = || outage.last_capacity(self.mounted.root.ino());
             outage.last_capacity(ino).or_else(of_root).ok_or(KeepWaiting)
@@ -99,13 +85,11 @@ impl Call {
         self.current_or_substitute(current, last_known).await
     }
 
-    /// The last known attributes of an inode that is the root of a mount: of this mount, or of a bind mount in the
-    /// caller's namespace. `None` for other inodes.
+    /// `None` unless the inode is the root of this mount, or of a bind mount in the caller's namespace.
     async fn last_known_mount_root(&self, outage: &Outage, inode: INodeNo) -> Option<Attributes> {
         let ino = self.ino(inode);
         let newest = || self.inodes().with(ino, |inode| inode.newest);
         if inode == INodeNo::ROOT {
-            // If the mount has no record of the root yet, use the attributes that `prepare_for_outage` has fetched.
             return newest().or(outage.first_root());
         }
 

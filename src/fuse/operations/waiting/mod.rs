@@ -1,16 +1,12 @@
-//! The mount option `hard`: during an *outage*, when the majority is lost, calls wait until it is back.
+//! The mount option `hard`: during an [outage](crate::outage), calls wait until the majority is back.
 //!
 //! Two kinds of calls must not wait:
 //!
-//! * `df` must answer meanwhile, and so must `ls -l` of the directory above the mount. Both examine the mount point. So
-//!   during an outage, requests about the root of the mount, or about the root of a bind mount, get the *last known*
-//!   answers, which may be outdated ([`last_known`], [`xattrs`]). The kernel may then allow an access by outdated
-//!   permissions, so the mount checks the caller again later ([`unchecked`]).
-//! * A killed process must be able to end meanwhile, although its exit normally waits until its locks are released and
-//!   its mapped pages are written back ([`exits`]).
+//! * `df` must answer, and so must `ls -l` of the directory above the mount. So requests about the root of the mount,
+//!   or of a bind mount, get the last known answers ([`last_known`], [`xattrs`], [`unchecked`]).
+//! * A killed process must be able to end ([`exits`]).
 //!
-//! [`substitute`] serves both kinds: it runs the normal work of a request, but ends the wait with a substitute result
-//! during an outage.
+//! [`substitute`] serves both kinds.
 
 mod exits;
 mod last_known;

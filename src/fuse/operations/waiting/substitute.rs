@@ -1,10 +1,5 @@
-//! Notices an outage, and ends a waiting call with a substitute result.
-//!
-//! An *outage* is a time in which the mount cannot reach a majority. With the mount option `hard`, calls wait until it
-//! is over, but [a few calls must not](super). For example, `df` calls `statfs`, and the query for the capacity gets no
-//! answer. After [`CURRENT_TIME`], the call returns the last known capacity as a *substitute* for the *current* one.
-//!
-//! Without `hard`, calls time out instead. `Mounted::outage` is then `None`, and both functions only run the work.
+//! Notices an outage, and ends a waiting call with a *substitute* for its *current* result. Without the option `hard`,
+//! both functions only run the work.
 
 use crate::mounted::Mounted;
 use crate::operations::call::Call;
@@ -14,7 +9,7 @@ use std::future::pending;
 use std::time::Duration;
 use tokio::time::{sleep, sleep_until};
 
-/// The deadline of a call that has none: in effect, as long as the mount exists.
+/// The deadline of a call that has none.
 pub const FOREVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// When a call has taken this long, the mount checks whether the majority is lost.
 const SUSPICION_TIME: Duration = Duration::from_secs(1);
@@ -22,17 +17,15 @@ const SUSPICION_TIME: Duration = Duration::from_secs(1);
 /// than `keelfs doctor` waits for a mount, so that the mount does not look healthy to it.
 const CURRENT_TIME: Duration = Duration::from_secs(3);
 
-/// There is no substitute, so the call must keep waiting for its current result.
+/// There is no substitute.
 pub(super) struct KeepWaiting;
 
 impl Mounted {
-    /// Run the work of a request, and notice if it waits for a lost majority.
     pub async fn watch_for_outage<T>(&self, work: impl Future<Output = T>) -> T {
         let Some(outage) = &self.outage else { return work.await };
         let suspect = async {
             loop {
                 sleep(SUSPICION_TIME).await;
-                // This starts a task that asks for a majority, and so finds out when an outage begins and ends.
                 outage.suspect(&self.proxy);
             }
         };
@@ -45,7 +38,6 @@ impl Mounted {
 }
 
 impl Call {
-    /// Wait for the `current` result. If there is an outage meanwhile, return the result of `substitute` instead.
     pub(super) async fn current_or_substitute<T>(
         &self,
         current: impl Future<Output = Result<T, Errno>>,
@@ -53,7 +45,6 @@ impl Call {
     ) -> Result<T, Errno> {
         let Some(outage) = &self.mounted.outage else { return current.await };
         let during_outage = async {
-            // A command such as `df` makes several calls. Only its first one waits for a current result.
             if !outage.has_just_answered(self.tid) {
                 sleep_until((self.arrived + CURRENT_TIME).into()).await;
             }

@@ -1,12 +1,7 @@
 //! `getxattr` and `listxattr`, which must answer for the mount's root even during an outage.
 //!
-//! With the mount option `hard`, calls [wait](super) during an *outage*, while the majority is lost. But `ls -l` of the
-//! directory above the mount must not hang, and it reads extended attributes of the mount's root. So the mount
-//! remembers those answers, and repeats these *last known* answers during an outage.
-//!
-//! One of those attributes is the ACL, by which the kernel checks permissions. A last known ACL may grant a permission
-//! that another mount has revoked since. So the mount marks a caller that gets a last known answer as
-//! [*unchecked*](super::unchecked), and checks the caller's permissions again later.
+//! A last known ACL may grant a permission that another mount has revoked since, so a caller that gets a last known
+//! answer is marked as [unchecked](super::unchecked).
 
 use super::substitute::KeepWaiting;
 use crate::callers::rights::READ;
@@ -20,15 +15,14 @@ use keelfs_proxy::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-/// The extended attributes of the root that the mount remembers, because `ls -l` reads them. The kernel also reads the
-/// ACL before it lets a user other than the owner open the mount point.
+/// `ls -l` reads these attributes. The kernel also reads the ACL before it lets a user other than the owner open the
+/// mount point.
 pub(super) const REMEMBERED_XATTRS: [&str; 3] = [ACCESS_LIST, "system.posix_acl_default", "security.selinux"];
 
 impl Call {
     pub async fn get_xattr(&self, inode: INodeNo, name: &OsStr) -> Result<Bytes, Errno> {
         let ino = self.ino(inode);
-        // Reading `user.*` needs the permission to read the inode. If the caller is marked as unchecked, remove the
-        // mark, and repeat the kernel's check with the current permissions.
+        // Reading `user.*` needs the permission to read the inode.
         if name.as_bytes().starts_with(b"user.") {
             let is_unchecked = self.take_unchecked(ino);
             if is_unchecked {
@@ -45,15 +39,12 @@ impl Call {
         Ok(self.visible_xattr_names(&self.remembered_xattr(inode, RootXattr::Names).await?))
     }
 
-    /// Read an attribute or the list of names. For the root, the answer is remembered, and repeated during an outage.
     async fn remembered_xattr(&self, inode: INodeNo, asked: RootXattr) -> Result<Bytes, Errno> {
         let ino = self.ino(inode);
-        // `mounted.outage` tracks outages and keeps the last known answers. It exists only with the option `hard`.
         let Some(outage) = self.mounted.outage.as_ref().filter(|_| inode == INodeNo::ROOT) else {
             return self.current_xattr(ino, asked).await;
         };
-        // An error such as "no such attribute" is an answer to remember too. So both futures yield the whole `Result`
-        // as their value.
+        // An error such as "no such attribute" is an answer too, so both futures yield the whole `Result`.
         let current = async {
             let answer = self.current_xattr(ino, asked).await;
             outage.note_root_xattr(asked, &answer);
@@ -75,7 +66,6 @@ impl Call {
     }
 }
 
-/// The query for an extended attribute, or for the list of names.
 pub(super) fn question(asked: RootXattr, ino: Ino) -> ask::Ask<Bytes> {
     match asked {
         RootXattr::Names => ask::list_xattrs(ino),

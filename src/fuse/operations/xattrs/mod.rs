@@ -3,7 +3,7 @@
 //! The names `user.keelfs.*` are *virtual*: they are not stored. Reading one computes its value, and setting one
 //! usually becomes a command ([`set_attribute`](keelfs_fs::syntax::set_attribute)). For example, setting
 //! `user.keelfs.cas` to `41\nhello` sends `Replace { expected: 41, .. }` with the body `hello`, and setting
-//! `user.keelfs.ttl` to `30s` sends `SetExpiry`. Each virtual name also has the *alias* `keelfs.*`.
+//! `user.keelfs.ttl` to `30s` sends `SetExpiry`. Each virtual name also has the *short name* `keelfs.*`.
 //!
 //! Invariants:
 //!

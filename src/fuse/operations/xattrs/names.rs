@@ -1,10 +1,6 @@
-//! Tells apart the three kinds of names of extended attributes:
+//! Tells apart the names of extended attributes: virtual names, stored names, and the two names of ACLs.
 //!
-//! * *Virtual* names, `user.keelfs.*`, are not stored. Reading one computes its value, and setting one usually becomes
-//!   a command. Each has an *alias* without `user.`, such as `keelfs.ttl`. Other file systems refuse the alias, so a
-//!   script notices if its path is not on keelfs.
-//! * *Stored* names are the other ones in `user.*`, `trusted.*` and `security.*`. The cluster keeps their values.
-//! * The two names of ACLs are `system.posix_acl_access` and `system.posix_acl_default`.
+//! Other file systems refuse a short name such as `keelfs.ttl`, so a script notices if its path is not on keelfs.
 
 use bytes::Bytes;
 use keelfs_fs::AclKind;
@@ -17,30 +13,29 @@ pub const VIRTUAL_PREFIX: &[u8] = b"user.keelfs.";
 /// deletes each listed attribute of its destination that its source lacks.
 pub const NIGHTLY_PREFIX: &[u8] = syntax::NIGHTLY_RECORD_PREFIX.as_bytes();
 const STORED_PREFIXES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
-/// The names after `security.` that the kernel checks by rules of their own. The kernel may change these attributes on
-/// behalf of a caller without privileges, so they are exempt from [`needs_administrator`].
+/// The kernel checks these names after `security.` by rules of their own, and may change them on behalf of a caller
+/// without privileges.
 const KERNEL_NAMES: [&[u8]; 4] = [b"capability", b"selinux", b"ima", b"evm"];
 
-/// Whether attributes of this name are supported. Callers must handle the two names of ACLs before they ask.
+/// The two names of ACLs must be handled before this is asked.
 pub fn is_supported(name: &OsStr) -> bool {
     let name = name.as_bytes();
     let is_stored = STORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     is_stored || syntax::virtual_name(name).is_some()
 }
 
-/// Whether this list of extended attributes contains an ACL. Each name in the list is followed by NUL.
+/// Each name in the list is followed by NUL.
 pub fn lists_acl(names: &[u8]) -> bool {
     names.split(|&byte| byte == 0).any(|name| AclKind::named(name).is_some())
 }
 
-/// Whether only an administrator may set or remove this attribute. That holds for all of `security.*`, except for the
-/// names for which the kernel or the security module Smack has its own rules.
+/// The security module Smack has its own rules too.
 pub fn needs_administrator(name: &[u8]) -> bool {
     let Some(name) = name.strip_prefix(b"security.") else { return false };
     !KERNEL_NAMES.contains(&name) && !name.starts_with(b"SMACK64")
 }
 
-/// The name that the cluster knows: an alias `keelfs.*` becomes `user.keelfs.*`, and other names stay as they are.
+/// The name that the cluster knows: a short name `keelfs.*` becomes `user.keelfs.*`.
 pub fn full_name(name: &OsStr) -> Bytes {
     match syntax::virtual_name(name.as_bytes()) {
         Some(word) => Bytes::from([VIRTUAL_PREFIX, word].concat()),

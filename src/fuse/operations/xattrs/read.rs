@@ -11,35 +11,26 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 impl Call {
-    /// Read an extended attribute. Every value for the kernel must come from here, because this method records whether
-    /// the kernel may have cached an ACL of the inode.
-    ///
-    /// Once the kernel may have an ACL, the mount is stricter about letting it cache the inode's attributes, such as
-    /// the mode. The reason: the kernel keeps the ACL for as long as it caches those attributes, and none of them shows
-    /// whether the ACL is still current.
+    /// Every value for the kernel must come from here, because this method records whether the kernel may have cached
+    /// an ACL of the inode.
     pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
         let is_acl = AclKind::named(name.as_bytes()).is_some();
         if is_acl {
             self.inodes().with(ino, |inode| inode.begin_acl_read());
         }
-        // `full_name` turns the short form `keelfs.*` into `user.keelfs.*`, and leaves other names as they are.
         let value = self.ask(ask::xattr(ino, full_name(name))).await;
-        // The read was counted before its result was known. If it returns no ACL, take it out of the count again.
         if is_acl && value.is_err() {
             self.inodes().with(ino, |inode| inode.end_empty_acl_read());
         }
         value
     }
 
-    /// The names that the caller gets in a list, each followed by NUL. As on other file systems, `trusted.*` is listed
-    /// only for callers who may read it, because programs that copy files fail if they cannot read a listed attribute.
+    /// As on other file systems, `trusted.*` is listed only for callers who may read it, because programs that copy
+    /// files fail if they cannot read a listed attribute.
     pub fn visible_xattr_names(&self, stored: &[u8]) -> Bytes {
-        // Nightly backups keep their records in attributes of the root. No caller gets those names, because `rsync -X`
-        // deletes each listed attribute of its destination that its source lacks.
         let names = without(NIGHTLY_PREFIX, stored);
         let public = without(b"trusted.", &names);
-        // Ask for the caller's capabilities only if the list has a `trusted.*` name. That question is slow, and `ls -l`
-        // lists the names of each file.
+        // Reading the caller's capabilities is slow, and `ls -l` lists the names of each file.
         if public == names || rights::is_administrator(self.tid, self.credentials) { names } else { public }
     }
 
@@ -48,7 +39,7 @@ impl Call {
     }
 }
 
-/// A list of names, each followed by NUL, without those that have this prefix.
+/// Each name is followed by NUL.
 fn without(prefix: &[u8], names: &[u8]) -> Bytes {
     let kept = names.split_inclusive(|&byte| byte == 0).filter(|name| !name.starts_with(prefix));
     Bytes::from(kept.collect::<Vec<_>>().concat())

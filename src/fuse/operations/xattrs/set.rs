@@ -1,10 +1,4 @@
 //! Sets and removes extended attributes: parses the value, checks the caller's rights, and submits the command.
-//!
-//! Most attributes are simply stored. But the names `user.keelfs.*` are [*virtual*](super): setting one asks for an
-//! action. For example, `user.keelfs.ttl` becomes the command `SetExpiry`.
-//!
-//! Two actions need [further steps](super::swap). A *swap* (`user.keelfs.cas`, the command `Replace`) replaces the
-//! content of a file if the file has the expected version. A *transaction* changes several names at once.
 
 use super::names::{VIRTUAL_PREFIX, needs_administrator};
 use crate::abi::errno::of_refusal;
@@ -35,8 +29,6 @@ impl Call {
             of_refusal(&refusal)
         };
         match syntax::virtual_name(name.as_bytes()).and_then(Virtual::named) {
-            // A content that is too large for one attribute is passed in parts, which the mount collects in memory.
-            // Setting `cas-staged` then swaps the collected content in.
             Some(Virtual::Stage) => {
                 let Part { id, offset, bytes } = Part::parse(&value).map_err(refused)?;
                 self.check_xattr_change(ino, name).await?;
@@ -58,7 +50,6 @@ impl Call {
         }
     }
 
-    /// Submit the command for an attribute, after the checks that this kind of command needs.
     async fn submit_attribute(&self, ino: Ino, command: Command, body: Bytes) -> Result<(), Errno> {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
@@ -96,7 +87,6 @@ impl Call {
         }
     }
 
-    /// Whether this is a folder for temporary files, and has another one above it.
     async fn is_nested_folder(&self, ino: Ino) -> Result<bool, Errno> {
         if !self.is_folder(ino).await? {
             return Ok(false);
@@ -121,7 +111,7 @@ impl Call {
     pub async fn remove_xattr(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
         if let Some(kind) = AclKind::named(name.as_bytes()) {
             self.check_owner(&self.attributes(ino).await?)?;
-            // Only a new access ACL can clear the setgid bit. A removal keeps the bit.
+            // Only a new access ACL can clear the setgid bit.
             return self.submit(Command::SetAcl { ino, kind, acl: None, keep_setgid: true }).await.map(drop);
         }
         let command = syntax::remove_attribute(ino, name.as_bytes()).map_err(|refusal| of_refusal(&refusal))?;
@@ -146,26 +136,21 @@ impl Call {
         self.submit(Command::SetAcl { ino, kind, acl: Some(value), keep_setgid }).await.map(drop)
     }
 
-    /// The checks before an attribute is set or removed that the kernel does not make reliably, or cannot make.
+    /// The checks that the kernel does not make reliably, or cannot make.
     async fn check_xattr_change(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
         let name = name.as_bytes();
-        // This mount option forbids changes of the virtual attributes only.
         if self.mounted.options.read_only_attributes && syntax::virtual_name(name).is_some() {
             return Err(Errno::EPERM);
         }
         if needs_administrator(name) {
             return self.check_security_change();
         }
-        // Each virtual name has a short form, its *alias*: `keelfs.ttl` means `user.keelfs.ttl`. The kernel restricts
-        // the names `user.*` on symbolic links and on sticky directories such as `/tmp`, because everybody may write to
-        // those. The kernel does not know the aliases, so the mount must check them.
         let is_short_name = syntax::virtual_name(name).is_some() && !name.starts_with(VIRTUAL_PREFIX);
         if is_short_name { self.check_change_by_short_name(ino).await } else { Ok(()) }
     }
 }
 
-/// Whether this value of `user.keelfs.expires` is today's date or an earlier one. A date means 00:00 of that day, so
-/// such a value would delete the file at once.
+/// A date means 00:00 of that day, so today's date would delete the file at once.
 fn is_past_date(value: &[u8]) -> bool {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let date = syntax::strip_inside(value).unwrap_or(value);

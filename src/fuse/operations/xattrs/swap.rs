@@ -1,13 +1,8 @@
 //! The virtual attributes that change files only under a condition: compare-and-swap, and transactions.
 //!
-//! In a *swap*, a program sets `user.keelfs.cas` to the version that it expects the file to have, and a new content. If
-//! the file has another version by then, the swap has *lost*, and fails with `EBUSY`.
-//!
-//! A large content is *staged* before the swap, in up to two places:
-//!
-//! * If it is too large for one attribute, the program passes it in *parts*, which the mount collects in memory.
-//! * If it is also too large for one log entry, the mount uploads it to the cluster in *pieces*, and then swaps them in
-//!   at once.
+//! A swap has *lost* if the file has another version than expected, and then fails with `EBUSY`. A content that is too
+//! large for one attribute is passed in [parts](crate::files::staged). If it is also too large for one log entry, the
+//! mount uploads it in pieces, and then swaps them in at once.
 
 use crate::abi::errno::{CallKind, of_failure, of_refusal};
 use crate::files::staged::ContentKey;
@@ -21,14 +16,13 @@ use keelfs_proxy::{InUse, Sender, ask};
 use std::time::Instant;
 
 impl Call {
-    /// Refuse the swap of a running program (`ETXTBSY`), and a swap that has already lost (`EBUSY`).
+    /// Refuse the swap of a running program, and a swap that has already lost, which saves the upload and an entry.
     ///
-    /// Refusing a lost swap here saves the upload and an entry in the log. Versions only rise, so a version above the
-    /// expected one proves the loss. A lower version proves nothing: a write that write-behind has queued gets its
-    /// version only in the cluster, so the mount may show too low a version after such a write.
+    /// Versions only rise, so a version above the expected one proves the loss. A lower version proves nothing: a write
+    /// that write-behind has queued gets its version only in the cluster.
     pub(super) async fn check_swap(&self, ino: Ino, expected: LogIndex) -> Result<(), Errno> {
-        // The expected version 0 means "only if the file does not exist". This file does exist, so leave the swap to
-        // the state machine, which refuses it with `EEXIST`. The check below would give `EBUSY`, and so invite a retry.
+        // The version 0 means "only if the file does not exist", and the state machine refuses it with `EEXIST`. The
+        // check below would give `EBUSY`, and so invite a retry.
         if expected == LogIndex(0) {
             return Ok(());
         }
@@ -42,23 +36,18 @@ impl Call {
         if is_named_file && found.version > expected { Err(Errno::EBUSY) } else { Ok(()) }
     }
 
-    /// Whether the file begins with `#!`. A script may be swapped: the kernel executes it only for a moment, to find
-    /// its interpreter.
+    /// A script may be swapped: the kernel executes it only for a moment, to find its interpreter.
     async fn is_script(&self, ino: Ino) -> Result<bool, Errno> {
-        // Read 2 bytes at the offset 0.
         let start = self.proxy().read(self.cluster_ino(ino), 0, 2, self.deadline).await;
         Ok(start.map_err(|failure| of_failure(&failure, CallKind::Change))? == "#!")
     }
 
-    /// The key under which the mount collects the parts of one content. The program chooses the `id`.
     pub(super) fn content_key(&self, ino: Ino, id: &[u8]) -> ContentKey {
         ContentKey { ino, uid: self.credentials.uid, id: id.into() }
     }
 
-    /// `user.keelfs.cas-staged`: swap in a content that the program has passed [in parts](crate::files::staged).
     pub(super) async fn swap_staged(&self, ino: Ino, cas: StagedCas<'_>) -> Result<(), Errno> {
         let StagedCas { id, length, expected, expiry } = cas;
-        // The content counts against the limit of memory for staged contents until the permit is dropped.
         let (content, _memory_permit) = self.mounted.files.staged().take(&self.content_key(ino, id), length)?;
         self.check_swap(ino, expected).await?;
         if content.len() <= BODY_BYTES_MAX {
@@ -66,7 +55,6 @@ impl Call {
             return self.submit_with(replace, content).await.map(drop);
         }
 
-        // The content is too large for one entry, so it is uploaded in pieces first.
         let sender = self.sender().await?;
         let staged = self.proxy().stage_content(sender, &content).await;
         let staged = staged.map_err(|failure| of_failure(&failure, CallKind::Change))?;
@@ -81,8 +69,7 @@ impl Call {
         }
     }
 
-    /// The session, credentials and timeout for a change that takes several commands, all in one session. Fails if the
-    /// caller has lost a lock.
+    /// For a change that takes several commands, all in one session. Fails if the caller is fenced.
     async fn sender(&self) -> Result<Sender, Errno> {
         let failed = |failure| of_failure(&failure, CallKind::Change);
         let session = match self.permit_change(Through::NoHandle).await.map_err(failed)? {
@@ -93,8 +80,7 @@ impl Call {
         Ok(Sender { session, credentials: self.credentials, timeout })
     }
 
-    /// `user.keelfs.txn`: run a transaction, which makes some checks and then changes several names in this directory
-    /// at once. A failed check is `EBUSY`, as with `cas`.
+    /// `user.keelfs.txn`. A failed check is `EBUSY`, as with `cas`.
     pub(super) async fn transact(&self, directory: Ino, transaction: Transaction) -> Result<(), Errno> {
         self.check_entries_change(directory, &transaction.steps).await?;
         // The kernel sees only a `setxattr`, and will not update the names that it has cached in the directory.
@@ -102,9 +88,9 @@ impl Call {
         let failed = |failure| of_failure(&failure, CallKind::Change);
         let sender = self.sender().await?;
         let checks = transaction.checks.len();
-        // The empty vector is for the contents of writes. A transaction from this attribute has no writes.
+        // A transaction from this attribute has no writes, and so no contents.
         match self.proxy().transact(sender, transaction, Vec::new()).await.map_err(failed)? {
-            // `position` says which part has failed. It counts the checks first, and then the steps.
+            // `position` counts the checks first, and then the steps.
             Reply::Aborted { position, .. } if (position as usize) < checks => Err(Errno::EBUSY),
             Reply::Aborted { why, .. } => Err(of_refusal(&why)),
             _ => Ok(()),

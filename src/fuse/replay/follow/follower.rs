@@ -1,8 +1,4 @@
-//! The state of the task that lets inotify report the changes of other mounts.
-//!
-//! The kernel raises inotify events only for local system calls. So the task fetches the cluster's *events*, each of
-//! which describes a change. For each event, it makes a *plan* of system calls that repeat, or *replay*, the change on
-//! this mount. A child, the [replay process](crate::replay), makes those calls, which change nothing in the cluster.
+//! The state of the task that follows the cluster's events for one mount.
 
 use crate::mounted::Mounted;
 use crate::replay::plan::Planner;
@@ -18,29 +14,21 @@ use std::time::{Duration, Instant};
 /// The time limit for a request for events, and for the queries of one plan.
 pub(super) const REQUEST_TIME: Duration = Duration::from_secs(10);
 
-/// The task that follows the cluster's events for one mount.
 pub struct Follower {
     pub(super) mounted: Arc<Mounted>,
     pub(super) mount_point: PathBuf,
-    /// The path of the mounted directory in the tree. The paths in events begin at that directory.
+    /// The paths in events begin at the mounted directory, which has this path.
     pub(super) path_in_tree: Bytes,
     /// The last entry whose events were fetched. While it is unknown, a request only asks for the newest entry.
     pub(super) fetched_through: Option<LogIndex>,
-    /// Events were missed, so all watchers must be told to look at their files again.
     pub(super) needs_rescan: bool,
-    /// The replay process. `None`: it is started when it is next needed.
+    /// `None`: the process is started when it is next needed.
     pub(super) process: Option<ReplayProcess>,
-    /// The runs of `keelfs restore` in progress, whose events are rewritten before they are raised.
     pub(super) restores: Restores,
-    /// Postponed events. Each reports that another mount has closed an executable file which is open on this mount. The
-    /// event is replayed once the file is closed here too.
-    ///
-    /// Neither way to replay it earlier would work. Opening the file for writing, in order to close it, would keep
-    /// programs from executing it. And opening a *placeholder*, a made-up inode at the same name, would make the kernel
-    /// drop the real file's name, so that the open file would appear as deleted.
+    /// The closes of executable files that are open on this mount. Each is replayed once its file is closed here too.
     pub(super) deferred: HashMap<Ino, Event>,
-    /// Where other file systems are mounted within this mount, in all namespaces. A plan needs them, because a replayed
-    /// call could unmount such a file system. Reading them takes too long to do it for each event.
+    /// Where other file systems are mounted within this mount, in all namespaces. Reading them takes too long to do it
+    /// for each event.
     pub(super) mount_points: Vec<PathBuf>,
     pub(super) mount_points_read: Instant,
 }

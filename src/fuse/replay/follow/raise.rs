@@ -1,16 +1,4 @@
-//! Raises an event: makes the kernel tell the programs that use inotify, the *watchers*, of another mount's change.
-//!
-//! The kernel does that only for local system calls. So a child of the mount, the [replay process](crate::replay),
-//! repeats the change as system calls, which the mount answers without changing anything. The
-//! [`Planner`](crate::replay::plan::Planner) chooses the calls for each event, its *plan*. If an event could not be
-//! raised, the mount later makes up for that with a *rescan*, which tells watchers to look again.
-//!
-//! The change has already happened, so a call such as `unlink` would fail on the present tree. The mount may therefore
-//! show the replay process something else at the name: an earlier inode, nothing, or a *placeholder*, which is an inode
-//! that exists only in the kernel.
-//!
-//! The kernel then drops the name's present inode from its cache. That can disturb programs: a file system that is
-//! mounted at the name is unmounted, and an open file appears as deleted in `/proc`.
+//! Raises an event, by the plans that the [`Planner`](crate::replay::plan::Planner) makes.
 
 use super::execute::StepError;
 use super::follower::Follower;
@@ -30,10 +18,6 @@ const ATTEMPTS: [NameChanges; 3] = [NameChanges::OnRealInodes, NameChanges::OnRe
 pub(super) struct Missed;
 
 impl Follower {
-    /// Raise an event of the cluster.
-    ///
-    /// `keelfs restore` builds a tree in a hidden directory, and then moves it into place. Its events are first
-    /// [translated](crate::replay::restores), so that watchers see the old entries removed and the new ones created.
     pub(super) async fn translate_and_replay(&mut self, event: &Event, timing: Timing) -> Result<(), Missed> {
         match self.restores.translate(event) {
             Translation::Nothing => Ok(()),
@@ -46,10 +30,6 @@ impl Follower {
     }
 
     /// Raise the deferred events whose files are no longer open on this mount.
-    ///
-    /// Only the close of an executable file is *deferred*. A close is replayed by opening the file for writing, during
-    /// which nobody could execute the file. So the replay uses a placeholder instead. But that would make the real file
-    /// appear as deleted to a program here that has it open.
     pub(super) async fn replay_deferred(&mut self) {
         let handles = self.mounted.files.handles();
         let closed: Vec<_> = self.deferred.extract_if(|ino, _| !handles.is_open(*ino)).collect();
@@ -64,7 +44,6 @@ impl Follower {
         }
     }
 
-    /// Raise one event, or defer it.
     async fn replay(&mut self, event: &Event, timing: Timing) -> Result<(), Missed> {
         // No single system call repeats such an event.
         if may_replace_subtree(event) {
@@ -91,19 +70,15 @@ impl Follower {
         Err(Missed)
     }
 
-    /// If the event has deleted an inode, ask the kernel to drop all former names of the inode from its cache. New
-    /// kernels raise `IN_DELETE_SELF` only then.
+    /// New kernels raise `IN_DELETE_SELF` only when they drop all former names of the inode from their cache.
     fn prune_deleted_inode(&self, event: &Event) {
         let deleted = event.deleted.filter(|ino| self.mounted.files.handles().is_known(*ino));
         self.mounted.kernel.notifier().prune(deleted.as_slice());
     }
 
-    /// Read the mount points within this mount again, so that the plan can avoid unmounting one. Reading is slow, so it
-    /// happens only if the list is old, and only for two kinds of events:
-    ///
-    /// * A late event: programs have had time to mount something on the changed name.
-    /// * A close: for an executable file it is replayed on a placeholder, which would unmount whatever is mounted at
-    ///   the file's name.
+    /// Reading the mount points is slow, so it happens only for two kinds of events. After a late event, programs have
+    /// had time to mount something on the changed name. And the close of an executable file is replayed on a
+    /// placeholder, which would unmount whatever is at the file's name.
     async fn renew_mount_points(&mut self, event: &Event, timing: Timing) {
         let needs_mount_points = timing == Timing::Late || event.kind == EventKind::Close;
         if needs_mount_points && self.mount_points_read.elapsed() > LATE_AFTER {
@@ -114,11 +89,9 @@ impl Follower {
         }
     }
 
-    /// Raise events as if each entry of this directory had just been created, and each file written and closed. This
-    /// tells watchers what a restore has put there. Fails if the cluster does not answer.
+    /// Raise events as if each entry of this directory had just been created, and each file written and closed.
     async fn announce_entries(&mut self, site: &Site) -> Result<(), Missed> {
         let Site { directory, path } = site;
-        // The listing comes in pages. Each request continues after the cookie of the last entry so far.
         let mut cookie = 0;
         loop {
             let Ok(entries) = self.planner().entries(*directory, cookie).await else { return Err(Missed) };
@@ -127,7 +100,7 @@ impl Follower {
             for DirectoryEntry { name, attributes, .. } in entries {
                 let site = Site { directory: *directory, path: [path, &b"/"[..], name.as_bytes()].concat().into() };
                 let Attributes { ino, kind: file, .. } = attributes;
-                // These events come from no log entry. `Event::rescan` only supplies empty values for the other fields.
+                // `Event::rescan` only supplies empty values for the other fields.
                 let event = |kind| Event { kind, site: site.clone(), ino, file, ..Event::rescan(LogIndex(0)) };
                 self.replay_late(&event(EventKind::Create)).await;
                 if file == FileKind::File {
@@ -137,8 +110,7 @@ impl Follower {
         }
     }
 
-    /// Tell all watchers at or below the path `subtree` to look again. Fails if the cluster or the replay process does
-    /// not answer.
+    /// Tell all watchers at or below the path `subtree` to look again.
     pub(super) async fn rescan(&mut self, subtree: &[u8]) -> Result<(), Missed> {
         let root = self.mounted.root.ino();
         let others = self.mounted.files.handles().known().into_iter().filter(|ino| *ino != root);

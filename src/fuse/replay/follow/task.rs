@@ -1,8 +1,4 @@
-//! The loop that lets inotify report the changes of other mounts.
-//!
-//! The kernel raises inotify events only for local system calls. So the loop fetches the cluster's *events*, each of
-//! which describes a change, and has each one *raised*: a child of the mount repeats the change as a system call that
-//! [has no effect on the cluster](crate::replay).
+//! The loop that fetches the cluster's events.
 //!
 //! The nodes keep recent events, so a mount that is behind needs no queue. If events are missed nevertheless, the mount
 //! makes a *rescan*: each inode that the kernel knows gets an event, which tells its watchers to look again.
@@ -46,14 +42,13 @@ impl Follower {
             mount_points: Vec::new(),
             mount_points_read: Instant::now(),
         };
-        // The first answer has no events. It only sets `fetched_through` to the newest entry. Without that answer, the
-        // mount will start at a later entry, and so misses the events in between.
+        // The first answer only sets `fetched_through`. Without it, the mount will start at a later entry, and miss the
+        // events in between.
         let first_answer = follower.fetch_events(START_TIME).await;
         follower.needs_rescan = first_answer.is_none();
         follower
     }
 
-    /// Raise events until the mount has `ended`.
     pub async fn run(mut self, ended: impl Future) {
         tokio::select! {
             () = self.follow() => {}
@@ -65,8 +60,7 @@ impl Follower {
     async fn follow(&mut self) {
         let mut last_answer_at = Instant::now();
         loop {
-            // The kernel ends the watches of a directory when a `stat` shows that the directory was removed. Watchers
-            // would then miss the directory's last events. So such a `stat` waits for the progress published here.
+            // A `stat` of a removed directory waits for this progress.
             let progress = self.fetched_through.map_or(ReplayProgress::NotFollowing, ReplayProgress::Through);
             self.mounted.replay.publish_progress(progress);
 
@@ -83,14 +77,12 @@ impl Follower {
                 let previous_entry = LogIndex(event.index.0.saturating_sub(1));
                 self.mounted.replay.publish_progress(ReplayProgress::Through(previous_entry));
 
-                // A late event needs more care: programs may have opened or mounted something at its names meanwhile.
                 let age = waited_at_node + last_answer_at.elapsed();
                 let timing = if age > LATE_AFTER { Timing::Late } else { Timing::Prompt };
                 if let Err(Missed) = self.translate_and_replay(event, timing).await {
                     self.needs_rescan = true;
                 }
             }
-            // Some events were put off because a program here had their files open.
             self.replay_deferred().await;
 
             if self.needs_rescan {
@@ -112,7 +104,6 @@ impl Follower {
                 self.fetched_through = Some(through);
                 return Some(events);
             }
-            // The nodes no longer have the events. Continue from the newest entry, and make a rescan.
             Ok(Err(_gap)) => {
                 self.fetched_through = None;
                 self.needs_rescan = true;

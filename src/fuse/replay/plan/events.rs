@@ -1,15 +1,4 @@
-//! Chooses the system calls that make inotify report an *event*: a change by another mount.
-//!
-//! The kernel notifies watchers only of local system calls. So a helper process repeats the change by a [*plan*](super)
-//! of such calls. For example, another mount has removed `a`. The helper calls `unlink("a")`, and this mount answers as
-//! if the old `a` still existed.
-//!
-//! But `a` may have been created again since. The inode that has the name now is the *present* inode. Repeating the
-//! change makes the kernel drop that inode from its cache. Usually that is harmless. But if it would harm programs, for
-//! example by unmounting a file system at `a`, the plan only sets times. The resulting inotify event tells the watchers
-//! to *look again*.
-//!
-//! A *rescan* tells all watchers in a subtree to look again, for example after events were missed.
+//! Chooses the plan for an event, and the steps of a rescan.
 
 use super::names::NameChanges;
 use super::planner::Planner;
@@ -22,13 +11,11 @@ use keelfs_proxy::Failure;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Timing {
     Prompt,
-    /// Programs have had time to open the present inodes at the event's names, or to mount something there. So the plan
-    /// must take more care not to disturb them.
+    /// Programs have had time to open the present inodes at the event's names, or to mount something there.
     Late,
 }
 
 impl Planner<'_> {
-    /// The steps that raise an event.
     pub async fn plan(
         &self,
         event: &Event,
@@ -38,22 +25,19 @@ impl Planner<'_> {
         if !self.may_be_watched(event) {
             return Ok(Vec::new());
         }
-        // The root has no name that a call could change, so only tell its watchers to look again.
+        // The root has no name that a call could change.
         let is_about_root = event.site.path.is_empty();
         if is_about_root {
             return Ok(vec![Syscall::Touch(b".".into()).into()]);
         }
 
-        // `target` is the name at which the change has happened. Only a rename also has a `source`, the old name.
         let target = self.resolve(&event.site).await?;
         let source = match &event.kind {
             EventKind::Create | EventKind::Remove => None,
             EventKind::Rename { from } => Some(self.resolve(from).await?),
-            // All other events change no name, but only the inode.
             _ => return self.change_inode(event, target).await,
         };
 
-        // A name is *in use* if the kernel has its present inode in the cache, so that programs may be using it.
         let names: Vec<&EventName> = source.iter().chain([&target]).collect();
         let in_use: Vec<&EventName> = names.iter().copied().filter(|name| self.is_in_use(name)).collect();
         if in_use.iter().any(|name| self.would_harm(name, timing)) {
@@ -64,8 +48,8 @@ impl Planner<'_> {
             Some(source) => vec![self.rename(event, source, &target, name_changes)],
             None => self.create_or_remove(event, &target, name_changes),
         };
-        // These steps make the kernel drop the present inodes at the names. If one is the working directory of a
-        // program, `getcwd` fails for that program until the name is looked up again. So add that lookup.
+        // These steps make the kernel drop the present inodes at the names. If one is a working directory, `getcwd`
+        // fails until the name is looked up again.
         for name in in_use {
             if name.present.is_some_and(|present| present.kind == FileKind::Directory) {
                 steps.push(Syscall::Look(name.at.path()).into());
@@ -74,15 +58,12 @@ impl Planner<'_> {
         Ok(steps)
     }
 
-    /// Whether a program may be watching one of the event's inodes. The kernel never forgets a watched inode, so nobody
-    /// watches an inode that the kernel does not know.
     fn may_be_watched(&self, event: &Event) -> bool {
         let directories = event.sites().map(|site| self.directory(site));
         directories.chain([event.ino]).chain(event.deleted).any(|ino| self.is_known(ino))
     }
 
-    /// Whether programs would notice if the kernel dropped the present inode at this name. A file system that is
-    /// mounted there would be unmounted, and a file that is open there would appear as deleted in `/proc`.
+    /// Whether programs would notice if the kernel dropped the present inode at this name.
     fn would_harm(&self, name: &EventName, timing: Timing) -> bool {
         let is_open_file = |present: Attributes| {
             present.kind != FileKind::Directory && self.mounted.files.handles().is_open(present.ino)
@@ -95,8 +76,7 @@ impl Planner<'_> {
         harms_open_file || self.is_mounted_on(name)
     }
 
-    /// The step that tells the watchers of an inode to look again. `None`: the inode is gone, or is neither at nor
-    /// below the path `subtree`, which begins at the root of the mount.
+    /// `None`: the inode is gone, or is neither at nor below the path `subtree`.
     pub async fn rescan(&self, ino: Ino, subtree: &[u8]) -> Result<Option<ReplayStep>, Failure> {
         let Some(path) = self.path_of(ino).await? else { return Ok(None) };
         // `path` always begins with a dot, as in `./d/a`, whereas `subtree` has the form `/d`.
@@ -109,10 +89,8 @@ impl Planner<'_> {
     }
 }
 
-/// The steps that replace a change of `names` if replaying it would harm programs. They only tell watchers to look
-/// again: the watchers of the directories of the names, and of the present inodes at the names that are `in_use`.
+/// The steps that only tell watchers to look again.
 fn touch_instead(names: &[&EventName], in_use: &[&EventName]) -> Vec<ReplayStep> {
-    // A name has a `detour` if its directory has no path in the mount any more. Such a directory is left out.
     let reachable = names.iter().filter(|name| name.detour.is_none());
     let directories = reachable.map(|name| Syscall::Touch(name.at.directory.clone()));
     let files = in_use.iter().filter_map(|name| Some(look_again(name.at.path(), name.present?.kind)));

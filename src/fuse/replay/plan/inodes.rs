@@ -1,11 +1,5 @@
-//! Plans how programs that use inotify learn of a write, a close or a change of attributes on another mount.
-//!
-//! A child process of the mount *replays* each such event: it makes a system call that raises the same inotify event,
-//! and that changes nothing. For example, for a close of `d/a`, it opens `d/a` for writing and closes it.
-//!
-//! The tree may have changed since the event, so the mount chooses which inode the child finds at the name. It usually
-//! *shows* the *present* inode, which has the name now. If there is none, or if it must not be opened, the mount shows
-//! a *placeholder*, an inode that is not in the tree. A [*step*](super) is one call together with that choice.
+//! Plans the replay of a write, a close or a change of attributes. The process is usually shown the present inode at
+//! the name. If there is none, or if it must not be opened, it is shown a placeholder.
 
 use super::planner::Planner;
 use super::steps::{EventName, ReplayStep, look_again};
@@ -15,8 +9,8 @@ use keelfs_fs::{Attributes, Event, EventKind, FileKind, Ino, Query};
 use keelfs_proxy::Failure;
 
 impl Planner<'_> {
-    /// Whether the event must wait until its file is no longer open on this mount. That is so for the close of an
-    /// executable file, which is replayed on a placeholder. The open file would then appear as deleted in `/proc`.
+    /// The close of an executable file is replayed on a placeholder, and the open file would then appear as deleted in
+    /// `/proc`. So that event waits until the file is no longer open on this mount.
     pub async fn must_defer(&self, event: &Event) -> bool {
         let closes_open_file = event.kind == EventKind::Close && self.mounted.files.handles().is_open(event.ino);
         if !closes_open_file {
@@ -26,8 +20,8 @@ impl Planner<'_> {
         matches!(found, Ok(Some(file)) if is_executable(&file))
     }
 
-    /// The steps for an event that changes no name, such as a write. The watchers of the directory get the event with
-    /// the `name` that the inode had at the change. The watchers of the inode get the event wherever the inode is now.
+    /// The watchers of the directory get the event with the `name` that the inode had at the change. The watchers of
+    /// the inode get it wherever the inode is now.
     pub(super) async fn change_inode(&self, event: &Event, name: EventName) -> Result<Vec<ReplayStep>, Failure> {
         let shown = match name.present {
             // A close is replayed by opening the file for writing and closing it. Nobody could execute the file
@@ -54,21 +48,17 @@ impl Planner<'_> {
         Ok(steps)
     }
 
-    /// Whether a placeholder would do harm. It makes the kernel drop the inode `present` at that name from its cache. A
-    /// file that is open there then appears as deleted in `/proc`, and a file system mounted there is unmounted.
     fn placeholder_would_harm(&self, event: &Event, name: &EventName, present: Ino) -> bool {
         // `must_defer` has already checked the event's own file.
         let is_other_and_open = present != event.ino && self.mounted.files.handles().is_open(present);
         is_other_and_open || self.is_mounted_on(name)
     }
 
-    /// The call, if any, that tells the watchers of the event's inode, wherever that inode is now.
     async fn call_at_present_path(&self, event: &Event) -> Result<Option<Syscall>, Failure> {
-        // A close is not replayed at that path, because the call would open the real file for writing.
+        // The call for a close would open the real file for writing.
         if event.kind == EventKind::Close {
             return Ok(None);
         }
-        // The kernel never forgets a watched inode, so nobody watches one that it does not know.
         if !self.is_known(event.ino) {
             return Ok(None);
         }
@@ -77,14 +67,14 @@ impl Planner<'_> {
     }
 }
 
-/// The call that raises an event which changes no name. `found` is the present inode at the path, if the planner has
-/// looked it up. `None`: the event is a close, but the path no longer leads to a regular file.
+/// `found` is the present inode at the path, if the planner has looked it up. `None`: the event is a close, but the
+/// path no longer leads to a regular file.
 fn call_for_inode(event: &Event, path: Vec<u8>, found: Option<Attributes>) -> Option<Syscall> {
     match event.kind {
         EventKind::Close if found.is_some_and(|found| found.kind != FileKind::File) => None,
         EventKind::Close => Some(Syscall::Close(path)),
         EventKind::Attributes => Some(Syscall::Touch(path)),
-        // A write, or a `Rescan`, which says that anything may have changed. `event.file` is the kind of the inode.
+        // A write, or a `Rescan`.
         _ => Some(look_again(path, found.map_or(event.file, |found| found.kind))),
     }
 }

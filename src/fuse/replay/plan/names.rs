@@ -1,12 +1,4 @@
-//! Plans how to make inotify on this machine report a creation, a removal or a rename by another mount.
-//!
-//! The kernel raises inotify events only for local system calls. So a helper process [repeats](super) the change as a
-//! system call on this mount; each call is one *step* of the plan. The change has already happened, so during the call
-//! the mount *shows* that process the names as they were before. For a rename from `a` to `b`, it shows the moved inode
-//! at `a`, and at `b` the replaced inode or nothing.
-//!
-//! The kernel then unlinks or moves the shown inode in its cache, and notifies the watchers of that inode. Where the
-//! real inode is not needed, or would make the cache wrong, the mount shows a *placeholder*, which is not in the tree.
+//! Plans the replay of a creation, a removal or a rename.
 
 use super::planner::Planner;
 use super::steps::{EventName, ReplayStep};
@@ -31,7 +23,7 @@ impl Planner<'_> {
         target: &EventName,
         name_changes: NameChanges,
     ) -> ReplayStep {
-        // `event.deleted` is the inode that was at the target, if it has lost its last name through this change.
+        // `event.deleted` is the inode that was at the target, if it has lost its last name.
         let replaced = self.if_worth_showing(event.deleted, name_changes);
         // The kernel will cache the moved inode at the target. That is right only if the inode is still there now.
         let still_at_target = target.present.map(|present| present.ino).filter(|ino| *ino == event.ino);
@@ -43,8 +35,8 @@ impl Planner<'_> {
         step
     }
 
-    /// A removal takes one step, and so does a creation. But a rename from outside the mounted directory arrives as a
-    /// creation too. If it has replaced a file, it takes both steps, so that the file's watchers see the removal.
+    /// A rename from outside the mounted directory arrives as a creation. If it has replaced a file, the file's
+    /// watchers must see the removal too.
     pub(super) fn create_or_remove(
         &self,
         event: &Event,

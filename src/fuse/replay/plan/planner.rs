@@ -1,11 +1,5 @@
-//! Finds out where a name that another mount has changed is now, and who may be using it.
-//!
-//! The kernel raises inotify events only for local system calls. So when another mount removes `d/a`, a child of this
-//! mount, the *replay process*, repeats the change: it calls `unlink("d/a")`. For that call to succeed, the mount
-//! *shows* the process an inode at `a`, as if the name still existed. A [*plan*](super) lists such calls.
-//!
-//! The mount learns of the change from an *event*, whose [`Site`] says where the name was at that time. But the calls
-//! run later: `d` may have been renamed or removed since, or `a` may exist again. So a plan needs the present tree.
+//! Finds out where the name of an event is now, and who may be using it. The calls run after the change, so a plan
+//! needs the present tree.
 
 use super::steps::EventName;
 use crate::callers::replay::{Shown, ShownName};
@@ -19,19 +13,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// Plans the calls for events, by the present state of the tree.
 pub struct Planner<'a> {
     pub mounted: &'a Mounted,
     /// The mount points that any namespace has recently had within this mount.
     pub mount_points: &'a [PathBuf],
     /// The path of the mounted directory in the tree, with a slash before each name. It is empty for the tree's root.
     pub path_in_tree: &'a [u8],
-    /// The deadline of all queries to the cluster.
     pub deadline: Instant,
 }
 
 impl Planner<'_> {
-    /// One page of a directory's listing: the entries that follow the cookie `after`. A deleted directory has none.
+    /// One page of a directory's listing. A deleted directory has no entries.
     pub async fn entries(&self, ino: Ino, after: u64) -> Result<Vec<DirectoryEntry>, Failure> {
         let query = Query::ReadDirectory { ino, after, limit: u32::MAX };
         Ok(match none_if_missing(self.mounted.proxy.query(query, self.deadline).await)? {
@@ -40,7 +32,6 @@ impl Planner<'_> {
         })
     }
 
-    /// Find out how a name of an event can be reached now, and what is there.
     pub(super) async fn resolve(&self, site: &Site) -> Result<EventName, Failure> {
         let parent = self.directory(site);
         let name = site.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
@@ -51,11 +42,9 @@ impl Planner<'_> {
     }
 
     /// Reach a name whose directory has no path in the mount any more, by showing that directory under a made-up name
-    /// in the root, such as `.keelfs-replay-42`. The inode number makes the name unique.
+    /// in the root.
     fn resolve_by_detour(&self, parent: Ino, name: &[u8]) -> Result<EventName, Failure> {
         let made_up = format!("{PROBE}-{}", parent.0);
-        // If the kernel does not know the directory, nobody watches it. Then a *placeholder* will do: an inode that is
-        // not in the tree.
         let shown_parent =
             if self.is_known(parent) { parent } else { self.mounted.replay.new_placeholder(FileKind::Directory) };
         let in_root = location(self.mounted.root.ino(), made_up.as_bytes())?;
@@ -68,17 +57,14 @@ impl Planner<'_> {
         })
     }
 
-    /// The directory that contains a name of an event, by the inode number that this mount uses.
-    ///
-    /// That is usually `site.directory`. But a mount with a scoped certificate knows its root by another number than
-    /// events do. So a name in the root is recognized by its path: `/a` has no second slash, whereas `/d/a` has one.
+    /// A mount with a scoped certificate knows its root by another number than events do. So a name in the root is
+    /// recognized by its path, which has no second slash.
     pub(super) fn directory(&self, site: &Site) -> Ino {
         let is_in_subdirectory = site.path.iter().skip(1).any(|byte| *byte == b'/');
         if is_in_subdirectory { site.directory } else { self.mounted.root.ino() }
     }
 
-    /// The present path of an inode in the mount, such as `./d/a`. `None`: it has no such path. The answer comes from
-    /// the state of the connected node (`peek`), and may be stale.
+    /// The present path of an inode in the mount, such as `./d/a`. The answer may be stale.
     pub(super) async fn path_of(&self, ino: Ino) -> Result<Option<Vec<u8>>, Failure> {
         if ino == self.mounted.root.ino() {
             return Ok(Some(b".".into()));
@@ -88,12 +74,11 @@ impl Planner<'_> {
         Ok(path_below(&path, self.path_in_tree).map(|in_mount| [b".", in_mount].concat()))
     }
 
-    /// The attributes that a query returns. `None`: the name or the inode does not exist.
     pub(super) async fn find(&self, query: Query) -> Result<Option<Attributes>, Failure> {
         none_if_missing(self.mounted.proxy.query(query, self.deadline).await.and_then(ask::typed))
     }
 
-    /// Whether the kernel has the inode in its cache. Only such an inode can be watched or in use.
+    /// Only an inode that the kernel knows can be watched or in use.
     pub(super) fn is_known(&self, ino: Ino) -> bool {
         ino == self.mounted.root.ino() || self.mounted.files.handles().is_known(ino)
     }
@@ -106,10 +91,9 @@ impl Planner<'_> {
     /// Whether a file system may be mounted at or below this name, also through a bind mount of this mount. To be safe,
     /// the answer is yes if the name occurs anywhere in the path of a mount point.
     pub(super) fn is_mounted_on(&self, name: &EventName) -> bool {
-        // `self.mount_points` may be old. So also read the current ones from the mount table of this process.
+        // `self.mount_points` may be old.
         let here = table::mount_points_in(self.mounted.device, Path::new("/proc/self"));
-        // After `chroot`, a mount table may not show which file system contains a mount point. Such a point is listed
-        // only by its last name, as a relative path. It may belong to any file system, and does not count here.
+        // A relative path is a mount point in an unknown file system, and does not count here.
         let points = here.iter().chain(self.mount_points).filter(|point| point.is_absolute());
         let mut components = points.flat_map(|point| point.iter());
         components.any(|component| component.as_bytes() == name.at.name)
@@ -121,7 +105,6 @@ fn location(parent: Ino, name: &[u8]) -> Result<Location, Refusal> {
     Ok(Location { parent, name })
 }
 
-/// Turn the refusal for a missing name or inode into `None`.
 fn none_if_missing<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
     match answer {
         Err(Failure::Refused(Refusal::NoSuchName | Refusal::NoSuchInode)) => Ok(None),
