@@ -34,9 +34,13 @@ impl Staging {
         let made = make_hidden(&steps, &location).await;
 
         let hidden = DirectoryEntry { name, cookie: 0, attributes: made.map_err(failed)? };
-        steps.disinherit(&hidden.attributes).await.map_err(failed)?;
+        let disinherited = steps.disinherit(&hidden.attributes).await.map_err(failed);
         let hidden_path = plan.parent_path.join(hidden.name.as_bytes());
-        Ok(Staging { plan, existing, steps, hidden, hidden_path, warn })
+        let staging = Staging { plan, existing, steps, hidden, hidden_path, warn };
+        match disinherited {
+            Ok(()) => Ok(staging),
+            Err(error) => Err(staging.discard_tree(error, std::future::pending()).await),
+        }
     }
 
     /// With `checks_limits`, the upload fails as soon as it exceeds a limit of the target, such as a quota. Pass

@@ -3,7 +3,7 @@
 use super::hidden::Staging;
 use super::plan::{Placement, TargetQuota, read_attributes};
 use crate::restore::steps::copy_records;
-use crate::restore::upload::{ABOVE_QUOTA, TOO_MANY_NAMES, Top};
+use crate::restore::upload::{Top, above_quota, too_many_names};
 use crate::{Error, ErrorKind};
 use keelfs_fs::*;
 use keelfs_proxy::Failure;
@@ -34,22 +34,21 @@ impl Staging {
             Failure::Refused(Refusal::Raced | Refusal::TOO_MUCH_WORK | Refusal::Unsupported)
                 if self.plan.partial_copy_of.is_some() =>
             {
-                return Error::new(ErrorKind::Changed, "it needs a whole copy").during("restore", path);
+                Error::new(ErrorKind::Changed, "it needs a whole copy")
             }
-            Failure::Refused(Refusal::TOO_MUCH_WORK) if self.only_adds() => {
+            Failure::Refused(Refusal::TOO_MUCH_WORK) if self.only_adds() => Error::other(
                 "too much is missing for one step; restore its subdirectories one by one, or all of it into a new \
-                 directory, without --missing"
-            }
-            Failure::Refused(Refusal::TOO_MUCH_WORK) => TOO_MANY_NAMES,
+                 directory, without --missing",
+            ),
+            Failure::Refused(Refusal::TOO_MUCH_WORK) => too_many_names(),
             // When names are only added, the quotas of the target and below it apply too, and not only those above it.
             Failure::Refused(Refusal::QuotaExceeded) if self.only_adds() => {
-                let why = "the missing files would exceed a quota (see `keelfs quota`)";
-                return Error::new(ErrorKind::QuotaExceeded, why).during("restore", path);
+                Error::new(ErrorKind::QuotaExceeded, "the missing files would exceed a quota (see `keelfs quota`)")
             }
-            Failure::Refused(Refusal::QuotaExceeded) => ABOVE_QUOTA,
+            Failure::Refused(Refusal::QuotaExceeded) => above_quota(),
             _ => return Error::call("restore", path, failure),
         };
-        Error::other(format!("cannot restore {path}: {why}"))
+        why.during("restore", path)
     }
 
     async fn rename(&self, to: &Name, quota: Quota) -> Result<(), Failure> {

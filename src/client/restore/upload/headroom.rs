@@ -1,10 +1,16 @@
 //! The limits of an upload, and the messages for a tree that exceeds them. An upload can take hours, so it counts what
 //! it creates, and fails early.
 
-pub const TOO_MANY_NAMES: &str =
-    "too many names are directly in the target and in what replaces it; restore it into a new directory";
-pub const ABOVE_QUOTA: &str =
-    "it holds more than a quota above it allows; raise that (see `keelfs quota`), or restore elsewhere";
+use crate::{Error, ErrorKind};
+
+pub fn too_many_names() -> Error {
+    Error::other("too many names are directly in the target and in what replaces it; restore it into a new directory")
+}
+
+pub fn above_quota() -> Error {
+    let why = "it holds more than a quota above it allows; raise that (see `keelfs quota`), or restore elsewhere";
+    Error::new(ErrorKind::QuotaExceeded, why)
+}
 
 /// How much more an upload may create. With more, the publishing command would be refused.
 #[derive(Clone, Copy)]

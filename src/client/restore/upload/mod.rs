@@ -33,5 +33,5 @@ mod names;
 mod tree;
 
 pub use attributes::{SavedAttributes, Top};
-pub use headroom::{ABOVE_QUOTA, Headroom, TOO_MANY_NAMES};
+pub use headroom::{Headroom, above_quota, too_many_names};
 pub use tree::Upload;

@@ -1,11 +1,11 @@
 //! Adds, replaces and removes the names of an upload, and creates its directories.
 
 use super::attributes::SavedAttributes;
-use super::headroom::{ABOVE_QUOTA, Headroom, TOO_MANY_NAMES};
+use super::headroom::{Headroom, above_quota, too_many_names};
 use super::tree::{Child, Created, Directory, TOP, Upload};
 use crate::restore::steps::StepSender;
 use crate::restore::tasks::{Failed, shortened};
-use crate::{Client, remove_entry};
+use crate::{Client, Error, remove_entry};
 use bytes::Bytes;
 use keelfs_archive::ListedName;
 use keelfs_base::limits::{EXCHANGED_NAME_BYTES, PATH_BYTES_MAX};
@@ -111,7 +111,7 @@ impl Upload {
             // What the replaced child has used is not given back, so the early check could refuse a tree that fits.
             self.headroom = None;
         }
-        self.use_headroom(parent, name, child).map_err(|why| Failed::because(path, why))?;
+        self.use_headroom(parent, name, child).map_err(|why| Failed { path: shortened(path), why })?;
         match old {
             Some(old) => self.begin_removal(parent, valid, old).await,
             None => Ok(NewName { parent: self.directories[parent].ino.clone(), name: valid, state: NameState::Free }),
@@ -155,15 +155,15 @@ impl Upload {
     }
 
     /// The error says which limit the new name exceeds.
-    fn use_headroom(&mut self, parent: usize, name: &[u8], child: Child) -> Result<(), &'static str> {
+    fn use_headroom(&mut self, parent: usize, name: &[u8], child: Child) -> Result<(), Error> {
         let Some(Headroom { name_bytes, files, bytes }) = &mut self.headroom else { return Ok(()) };
         if parent == TOP {
-            *name_bytes = name_bytes.checked_sub(name.len() + EXCHANGED_NAME_BYTES).ok_or(TOO_MANY_NAMES)?;
+            *name_bytes = name_bytes.checked_sub(name.len() + EXCHANGED_NAME_BYTES).ok_or_else(too_many_names)?;
         }
         if let Child::File(file) = child {
-            *bytes = bytes.checked_sub(self.files[file].bytes).ok_or(ABOVE_QUOTA)?;
+            *bytes = bytes.checked_sub(self.files[file].bytes).ok_or_else(above_quota)?;
         }
-        *files = files.checked_sub(1).ok_or(ABOVE_QUOTA)?;
+        *files = files.checked_sub(1).ok_or_else(above_quota)?;
         Ok(())
     }
 }
