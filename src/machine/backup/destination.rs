@@ -27,7 +27,8 @@ pub struct UnfinishedFile {
     temporary: PathBuf,
     /// The name that the complete file gets.
     path: PathBuf,
-    is_kept: bool,
+    /// `temporary` no longer names this file.
+    is_released: bool,
 }
 
 impl ArchiveTarget {
@@ -97,7 +98,7 @@ impl ArchiveTarget {
 
         let what = || format!("cannot create {}", unfinished.path.display());
         fs::rename(&unfinished.temporary, &unfinished.path).context(what)?;
-        unfinished.is_kept = true;
+        unfinished.is_released = true;
 
         // A user may have the right to write to the directory, but not to read it. Then the sync is skipped.
         let directory = std::path::absolute(&unfinished.path).ok().and_then(|path| File::open(path.parent()?).ok());
@@ -137,7 +138,7 @@ impl UnfinishedFile {
         }
         let file = File::options().write(true).create_new(true).mode(PRIVATE).open(&temporary).context(what)?;
         lock(&file)?;
-        Ok(ArchiveTarget::File(UnfinishedFile { file, temporary, path, is_kept: false }))
+        Ok(ArchiveTarget::File(UnfinishedFile { file, temporary, path, is_released: false }))
     }
 
     /// The directory may be on a mount of an object store, which stores a file only when it is closed, and cannot read
@@ -156,6 +157,7 @@ impl UnfinishedFile {
         //   an exclusive lock, so the shared lock below fails. Once taken, the shared lock keeps other backups out.
         // * The close may have failed to store the file, which a different length shows.
         let is_locked = flock(&self.file, FlockOperation::NonBlockingLockShared).is_ok();
+        self.is_released = !is_locked;
         if !is_locked || self.file.metadata().context(what)?.len() != length {
             return Err(ExitError::failed(format!("{}: it was not stored, or another backup writes it", what())));
         }
@@ -165,7 +167,7 @@ impl UnfinishedFile {
 
 impl Drop for UnfinishedFile {
     fn drop(&mut self) {
-        if !self.is_kept {
+        if !self.is_released {
             let _ = fs::remove_file(&self.temporary);
         }
     }
@@ -174,6 +176,17 @@ impl Drop for UnfinishedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_backup_that_has_lost_its_name_leaves_the_file_of_the_other() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("archive");
+        let first = ArchiveTarget::open(Some(&path)).unwrap();
+        fs::remove_file(path.with_extension("part")).unwrap();
+        let second = ArchiveTarget::open(Some(&path)).unwrap();
+        assert!(first.keep().is_err());
+        second.keep().unwrap();
+    }
 
     #[test]
     fn an_archive_is_checked_after_its_close_and_under_its_lock() {
