@@ -100,6 +100,7 @@ impl ScopedClient<'_> {
                 respond::<GetOrphans>(Ok(Vec::new()))
             }
             Request::ReportOpenFiles(report) if !self.owns(report.session) => respond::<ReportOpenFiles>(Ok(())),
+            Request::MayRest(question) if !self.owns(question.session) => respond::<MayRest>(Ok(false)),
             Request::AwaitLocks(wait) if !self.owns(wait.session) => {
                 // The list is then empty, as for a session that has ended.
                 return Ok(self.pass_on(AwaitLocks { session: NO_SESSION, ..wait }.into(), body).await);
