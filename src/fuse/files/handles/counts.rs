@@ -74,9 +74,8 @@ impl Handles {
         self.change(ino, |refs| refs.lookups = refs.lookups.saturating_sub(lookups));
     }
 
-    /// The last name of this inode is about to be removed through this mount.
-    pub fn note_removal(&self, ino: Ino) {
-        self.change(ino, |refs| refs.is_removed_here = true);
+    pub fn set_removed_here(&self, ino: Ino, is_removed: bool) {
+        self.change(ino, |refs| refs.is_removed_here = is_removed);
     }
 
     /// The mount has ended.

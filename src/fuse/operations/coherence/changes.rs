@@ -58,8 +58,8 @@ impl Call {
         let is_last_name = seen.kind == FileKind::Directory || seen.nlink == 1;
         if is_last_name {
             // The kernel may still use the removed inode, so it counts as in use until the kernel forgets it.
-            self.handles().note_removal(seen.ino);
-            return change.await;
+            self.handles().set_removed_here(seen.ino, true);
+            return change.await.inspect_err(|_| self.handles().set_removed_here(seen.ino, false));
         }
         let _lock = self.lock_updates(seen.ino).await;
         let changed = change.await?;

@@ -5,6 +5,7 @@ use super::entry::Entry;
 use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate::{self, CreateMode};
 use crate::files::handles::OpenGuard;
+use crate::kernel_cache::times::PROCESS_TIME;
 use crate::operations::call::{Call, typed};
 use crate::operations::permissions::{mode_permits_open, wanted_by_open};
 use fuser::Errno;
@@ -99,7 +100,10 @@ impl Call {
         }
         self.record_name_for_locks(found.ino, location);
         let Opened { attributes, open, .. } = self.open(found.ino, flags).await?;
-        Ok(Created { entry: self.entry(attributes).await?, flags, open })
+        let entry = self.entry(attributes).await?;
+        // The kernel may know the inode by another name, and never discards this reply.
+        self.inodes().with(found.ino, |inode| inode.note_unconditional(self.tid, PROCESS_TIME));
+        Ok(Created { entry, flags, open })
     }
 
     pub async fn create_nameless(&self, parent: Ino, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
