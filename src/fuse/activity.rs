@@ -67,6 +67,8 @@ const OPERATIONS: &[&str] = &[
 ];
 const RENAME: u32 = 12;
 const RENAME2: u32 = 45;
+const COPY_FILE_RANGE: u32 = 47;
+const COPY_FILE_RANGE_64: u32 = 53;
 
 /// The errors that show a problem of the cluster. Without a majority, queries fail with `ETIMEDOUT`, and changes with
 /// `EROFS`.
@@ -90,8 +92,11 @@ pub struct Begun {
 
 impl Begun {
     pub fn new(request: &Request, at: Instant) -> Begun {
-        let opcode = wire::opcode(request);
-        let operation = if opcode == RENAME2 { RENAME } else { opcode };
+        let operation = match wire::opcode(request) {
+            RENAME2 => RENAME,
+            COPY_FILE_RANGE_64 => COPY_FILE_RANGE,
+            opcode => opcode,
+        };
         Begun { operation: operation as usize, at }
     }
 }

@@ -33,7 +33,7 @@
 //! The change itself does not wait for that: to drop pages, the kernel waits for those that are being read, so the
 //! other mount's write would wait for the programs here. [`files::overlay`] describes what else mappings cost.
 //!
-//! Sources: linux/Documentation/filesystems/fuse/, linux/fs/fuse/{dir,file,inode}.c, fuser 0.21.
+//! Sources: linux/Documentation/filesystems/fuse/, linux/fs/fuse/{dir,file,inode}.c, fuser 0.23.
 
 mod abi;
 mod activity;

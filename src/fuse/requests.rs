@@ -39,17 +39,18 @@ use super::replay::answers;
 use super::respond::{DirectoryReply, EntryReply, LookupReply, Respond, SetattrReply, WriteReply, XattrReply};
 use bytes::Bytes;
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
-    KernelConfig, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyBmap,
-    ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
-    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
+    AccessFlags, CopyFileRangeFlags, Errno, FallocateFlags, FileHandle, FileType, Filesystem, FopenFlags, INodeNo,
+    IoctlFlags, KernelConfig, LockType, Mode, OpenFlags, Owner, PollEvents, PollNotifier, RenameFlags, ReplyAttr,
+    ReplyBmap, ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl,
+    ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId,
+    SecurityContext, SetAttr, StatxMask, Whence, WriteFlags, XattrFlags,
 };
 use keelfs_fs::{AttributeChanges, CAPABILITIES, FileKind, LockMode, LockOwner, LockRange, NewNode};
 use std::ffi::OsStr;
 use std::future::ready;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 struct LockArguments {
     inode: INodeNo,
@@ -57,17 +58,14 @@ struct LockArguments {
     owner: LockOwner,
     pid: u32,
     range: LockRange,
-    kind: i32,
+    kind: LockType,
     sleep: bool,
 }
 
 impl Adapter {
     fn set_lock(&self, request: &Request, arguments: LockArguments, reply: ReplyEmpty) {
         let LockArguments { inode, handle, owner, pid, range, kind, sleep } = arguments;
-        let mode = match translate::lock_mode(kind) {
-            Ok(mode) => mode,
-            Err(errno) => return reply.error(errno),
-        };
+        let mode = translate::lock_mode(kind);
         let ino = self.mounted.ino(inode);
         // Nobody can get an exclusive lock in a snapshot, so a shared lock needs no record.
         if is_alias(ino) {
@@ -172,13 +170,15 @@ impl Filesystem for Adapter {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         rdev: u32,
         _: Owner,
+        _: &[SecurityContext],
         reply: ReplyEntry,
     ) {
-        self.make(request, parent, name, CreateMode::new(mode, umask), translate::new_node(mode, rdev), reply);
+        self.make(request, parent, name, CreateMode::new(mode, umask), translate::new_node(kind, rdev), reply);
     }
 
     fn mkdir(
@@ -186,15 +186,25 @@ impl Filesystem for Adapter {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
         _: Owner,
+        _: &[SecurityContext],
         reply: ReplyEntry,
     ) {
         self.make(request, parent, name, CreateMode::new(mode, umask), Ok(NewNode::Directory), reply);
     }
 
-    fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, _: Owner, reply: ReplyEntry) {
+    fn symlink(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        _: Owner,
+        _: &[SecurityContext],
+        reply: ReplyEntry,
+    ) {
         let target = Bytes::copy_from_slice(target.as_os_str().as_bytes());
         let mode = CreateMode { mode: 0o777, umask: 0 };
         self.make(request, parent, name, mode, Ok(NewNode::Symlink { target }), reply);
@@ -249,18 +259,19 @@ impl Filesystem for Adapter {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _kill_suid_gid: bool,
         _: Owner,
+        _: &[SecurityContext],
         reply: ReplyCreate,
     ) {
         let name = name.to_owned();
         let mode = CreateMode::new(mode, umask);
         self.run_change(request, NO_DATA, reply, move |call| async move {
             let parent = call.ino_to_change(parent).await?;
-            call.create(parent, &name, mode, flags).await
+            call.create(parent, &name, mode, flags.0).await
         });
     }
 
@@ -268,17 +279,18 @@ impl Filesystem for Adapter {
         &self,
         request: &Request,
         parent: INodeNo,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _kill_suid_gid: bool,
         _: Owner,
+        _: &[SecurityContext],
         reply: ReplyCreate,
     ) {
         let mode = CreateMode::new(mode, umask);
         self.run_change(request, NO_DATA, reply, move |call| async move {
             let parent = call.live_ino(parent).await?;
-            call.create_nameless(parent, mode, flags).await
+            call.create_nameless(parent, mode, flags.0).await
         });
     }
 
@@ -457,17 +469,17 @@ impl Filesystem for Adapter {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         let ino = self.mounted.ino(inode);
         self.run(request, NO_DATA, reply, move |call| async move {
             // Unlike a write, this request does not say whether the caller may keep setuid bits, so the mount checks.
-            call.into_checked_writer().allocate(ino, handle.0, mode, offset, length).await
+            call.into_checked_writer().allocate(ino, handle.0, mode.bits(), offset, length).await
         });
     }
 
-    fn lseek(&self, request: &Request, inode: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+    fn lseek(&self, request: &Request, inode: INodeNo, _: FileHandle, offset: u64, whence: Whence, reply: ReplyLseek) {
         self.run(request, NO_DATA, reply, move |call| async move { call.seek(call.ino(inode), offset, whence).await });
     }
 
@@ -482,7 +494,7 @@ impl Filesystem for Adapter {
         to_offset: u64,
         length: u64,
         _: CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         let from = Position { ino: self.mounted.ino(from), offset: from_offset };
         let to = Position { ino: self.mounted.ino(to), offset: to_offset };
@@ -515,7 +527,7 @@ impl Filesystem for Adapter {
         self.run(request, NO_DATA, reply, move |call| async move { call.stat(inode, handle).await });
     }
 
-    fn statx(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
+    fn statx(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, _: StatxMask, reply: ReplyStatx) {
         self.run(request, NO_DATA, reply, move |call| async move { call.stat(inode, None).await });
     }
 
@@ -523,18 +535,8 @@ impl Filesystem for Adapter {
         &self,
         request: &Request,
         inode: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        SetAttr { mode, uid, gid, size, atime, mtime, .. }: SetAttr,
         handle: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
         kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
@@ -544,7 +546,7 @@ impl Filesystem for Adapter {
             return self.run_replayed(request, reply, |replayed| replayed.set_attributes(ino));
         }
         let changes = AttributeChanges {
-            mode: mode.map(translate::permissions),
+            mode: mode.map(|mode| mode.bits().into()),
             uid,
             gid,
             size,
@@ -572,8 +574,9 @@ impl Filesystem for Adapter {
         inode: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _position: u32,
+        _kill_sgid: bool,
         reply: ReplyEmpty,
     ) {
         if !self.supports(name) {
@@ -583,7 +586,7 @@ impl Filesystem for Adapter {
         let value = Bytes::copy_from_slice(value);
         self.run_change(request, value.len(), reply, move |call| async move {
             let ino = call.ino_to_change(inode).await?;
-            call.set_xattr(ino, &name, value, flags).await?;
+            call.set_xattr(ino, &name, value, flags.bits()).await?;
             call.note_xattr_set(ino, &name);
             call.note_if_new_condition(ino, &name);
             Ok(())
@@ -640,15 +643,14 @@ impl Filesystem for Adapter {
         owner: fuser::LockOwner,
         start: u64,
         end: u64,
-        kind: i32,
-        _pid: u32,
+        kind: LockType,
         reply: ReplyLock,
     ) {
         // Only fcntl has this request.
         let owner = LockOwner::Posix(owner.0);
         let range = translate::lock_range(start, end);
         self.run(request, NO_DATA, reply, move |call| async move {
-            call.test_lock(call.ino(inode), owner, range, translate::lock_mode(kind)?).await
+            call.test_lock(call.ino(inode), owner, range, translate::lock_mode(kind)).await
         });
     }
 
@@ -660,7 +662,7 @@ impl Filesystem for Adapter {
         owner: fuser::LockOwner,
         start: u64,
         end: u64,
-        kind: i32,
+        kind: LockType,
         pid: u32,
         sleep: bool,
         reply: ReplyEmpty,
@@ -676,7 +678,7 @@ impl Filesystem for Adapter {
         inode: INodeNo,
         handle: FileHandle,
         owner: fuser::LockOwner,
-        kind: i32,
+        kind: LockType,
         pid: u32,
         sleep: bool,
         reply: ReplyEmpty,
@@ -721,16 +723,7 @@ impl Filesystem for Adapter {
     }
 
     /// With this error, the kernel reports the file as always ready.
-    fn poll(
-        &self,
-        _: &Request,
-        _: INodeNo,
-        _: FileHandle,
-        _: PollNotifier,
-        _: PollEvents,
-        _: PollFlags,
-        reply: ReplyPoll,
-    ) {
+    fn poll(&self, _: &Request, _: INodeNo, _: FileHandle, _: PollEvents, _: Option<PollNotifier>, reply: ReplyPoll) {
         reply.error(Errno::ENOSYS);
     }
 }

@@ -27,7 +27,7 @@
 //!
 //! * Lengths are checked against limits before memory is allocated, and a frame that has begun must keep moving.
 //! * The bytes in flight are bounded for each link, and for all clients together. A server reserves space for the
-//!   largest response that a request can get, and makes the response only when that space is free.
+//!   response that a request is expected to get, and makes the response only when that space is free.
 //! * Every call has a deadline. It is postponed while a slow link delivers large responses (`link/arrivals.rs`).
 //! * This module does not know the members of the cluster. Its user supplies an [`AdmissionCheck`].
 //! * A client that does not know the cluster id yet (the CLI) may connect without it. A node may not.

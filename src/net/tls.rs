@@ -72,7 +72,7 @@ pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Resul
 
 /// Returns the error for the server's own end.
 async fn refuse(mut stream: impl AsyncRead + AsyncWrite + Unpin, why: &str) -> Error {
-    // The refusal takes the place of the response in keelfs's own handshake, whose call number is 0.
+    // The refusal takes the place of the response in keelfs's own handshake.
     let frame = Frame { direction: Direction::Response, call: 0, message: Message::refused(why) };
     let send = async {
         stream.write_all(&frame.head()).await?;

@@ -1,8 +1,9 @@
 //! The arguments of `cluster`, which runs all nodes of a cluster on this machine, for trying keelfs out.
 
-use super::values::{MountAt, SignalName};
+use super::values::{MountAt, signal};
 use clap::Args;
 use keelfs_machine::cluster::directory::NodeSelection;
+use nix::sys::signal::Signal;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -78,8 +79,8 @@ pub struct KillArgs {
     #[arg(required = true, value_name = "NODE|leader|all")]
     pub which: Vec<NodeSelection>,
     /// Name or number of the signal
-    #[arg(long, default_value = "KILL")]
-    pub signal: SignalName,
+    #[arg(long, default_value = "KILL", value_parser = signal)]
+    pub signal: Signal,
     #[command(flatten)]
     pub at: DirArgs,
 }

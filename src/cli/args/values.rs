@@ -4,7 +4,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser};
 use keelfs_client::TreePath;
 use keelfs_fs::syntax;
 use keelfs_net::{NodeAddress, NodeId};
-use rustix::process::Signal;
+use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
@@ -98,41 +98,11 @@ pub fn size(text: &str) -> Result<u64, String> {
         .map_err(|_| format!("{text:?} is not a number of bytes: use 4096, 64K, 4M or 1G"))
 }
 
-/// One of the signals in `SIGNALS`, given by name (with or without `SIG`) or by number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SignalName(pub Signal);
-
-const SIGNALS: [(&str, Signal); 11] = [
-    ("KILL", Signal::KILL),
-    ("TERM", Signal::TERM),
-    ("STOP", Signal::STOP),
-    ("CONT", Signal::CONT),
-    ("INT", Signal::INT),
-    ("HUP", Signal::HUP),
-    ("QUIT", Signal::QUIT),
-    ("ABRT", Signal::ABORT),
-    ("SEGV", Signal::SEGV),
-    ("USR1", Signal::USR1),
-    ("USR2", Signal::USR2),
-];
-
-impl FromStr for SignalName {
-    type Err = String;
-    fn from_str(text: &str) -> Result<SignalName, String> {
-        let upper = text.to_uppercase();
-        let name = upper.strip_prefix("SIG").unwrap_or(&upper);
-        let found = SIGNALS.iter().find(|(known, signal)| *known == name || signal.as_raw().to_string() == name);
-        found
-            .map(|(_, signal)| SignalName(*signal))
-            .ok_or_else(|| format!("unknown signal; known are {}", SIGNALS.map(|(name, _)| name).join(", ")))
-    }
-}
-
-impl std::fmt::Display for SignalName {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let name = SIGNALS.iter().find(|(_, signal)| *signal == self.0).map_or("?", |(name, _)| name);
-        write!(f, "SIG{name}")
-    }
+/// A signal by its number, or by its name with or without `SIG`.
+pub fn signal(text: &str) -> Result<Signal, String> {
+    let name = format!("SIG{}", text.to_uppercase().trim_start_matches("SIG"));
+    let signal = text.parse::<i32>().map_or_else(|_| name.parse(), Signal::try_from);
+    signal.map_err(|_| "unknown signal; use KILL, TERM, STOP, CONT, or another one of `kill -l`".into())
 }
 
 #[cfg(test)]
@@ -151,11 +121,9 @@ mod tests {
 
     #[test]
     fn signals_are_parsed_by_name_and_number() {
-        let signal = |text: &str| text.parse::<SignalName>().map(|s| s.0);
-        assert_eq!(signal("kill"), Ok(Signal::KILL));
-        assert_eq!(signal("SIGSTOP"), Ok(Signal::STOP));
-        assert_eq!(signal("15"), Ok(Signal::TERM));
+        assert_eq!(signal("kill"), Ok(Signal::SIGKILL));
+        assert_eq!(signal("SIGSTOP"), Ok(Signal::SIGSTOP));
+        assert_eq!(signal("15"), Ok(Signal::SIGTERM));
         assert!(signal("NOPE").unwrap_err().contains("KILL, TERM"));
-        assert_eq!(SignalName(Signal::STOP).to_string(), "SIGSTOP");
     }
 }

@@ -11,7 +11,6 @@ mod start;
 mod status;
 mod stop;
 
-use crate::cli::args::values::SignalName;
 use crate::cli::args::{ClusterCommand, KillArgs, RestartArgs};
 use crate::cli::find;
 use crate::cli::inspect::status::table;
@@ -20,10 +19,11 @@ use keelfs_machine::cluster::directory::{ClusterDir, NodeConfig, NodeSelection};
 use keelfs_machine::cluster::start::bring_up;
 use keelfs_machine::cluster::status::{report, server};
 use keelfs_machine::cluster::stop::end_nodes;
-use keelfs_machine::error::ExitResult;
+use keelfs_machine::error::{ExitError, ExitResult};
 use keelfs_monitor::health::leader;
 use rustix::process::Signal;
 use serde_json::json;
+use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 /// How long a killed process may take to end.
@@ -43,7 +43,7 @@ pub fn run(subcommand: ClusterCommand, output: Output) -> ExitResult {
 fn kill(args: KillArgs, output: Output) -> ExitResult {
     let cluster = find::trial_cluster(&args.at.dir)?;
     let leader = leader_if_selected(&cluster, &args.which)?;
-    let SignalName(signal) = args.signal;
+    let signal = Signal::from_named_raw(args.signal as i32).ok_or_else(|| ExitError::usage("unknown signal"))?;
     let mut killed = Vec::new();
     for node in cluster.chosen(&args.which, leader)? {
         let Some(process) = server(&cluster, node) else {
@@ -70,7 +70,7 @@ fn leader_if_selected(cluster: &ClusterDir, selection: &[NodeSelection]) -> Exit
     Ok(leader(&node_reports))
 }
 
-fn kill_line(node: &NodeConfig, leader: Option<u64>, pid: u32, signal: SignalName) -> String {
+fn kill_line(node: &NodeConfig, leader: Option<u64>, pid: u32, signal: impl Display) -> String {
     let role = if leader == Some(node.id) { ", the leader" } else { "" };
     format!("sent {signal} to node {}{role} (pid {pid})", node.id)
 }

@@ -43,7 +43,7 @@ pub struct Blocked {
 pub enum Cause {
     /// Another client needs this inode.
     Inode(Ino),
-    /// A snapshot or a view is about to capture the whole tree, and must contain the queued changes.
+    /// A manual snapshot or a view is about to capture the whole tree, and must contain the queued changes.
     View,
     /// A quota or the disks are nearly full. A queued change must not fail, so no more changes may be queued.
     Space,

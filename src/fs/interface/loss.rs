@@ -41,7 +41,7 @@ pub enum Defect {
     Command,
     #[error("inode {} is not delegated", .0.0)]
     NotHeld(Ino),
-    #[error("its time is invalid, ahead of the leader's clock, or before the last change")]
+    #[error("its time is invalid, ahead of the leader's wall clock, or before the last change")]
     Time,
     #[error("it does not use the next number for a new inode")]
     Number,

@@ -161,12 +161,12 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
     if value.len() > XATTR_VALUE_BYTES_MAX {
         return Err(Refusal::XattrTooLarge);
     }
-    let Some(short_name) = virtual_name(name) else {
+    let Some(bare_name) = virtual_name(name) else {
         let name = Bytes::copy_from_slice(name);
         let value = Bytes::copy_from_slice(value);
         return Ok((Command::SetXattr { ino, name, value, mode }, Bytes::new()));
     };
-    let command = match Virtual::named(short_name).ok_or(Refusal::Invalid)? {
+    let command = match Virtual::named(bare_name).ok_or(Refusal::Invalid)? {
         Virtual::Cas => return compare_and_swap(ino, value),
         Virtual::ReplaceIf => Command::SetReplaceIf { ino, version: Some(parse_version(value)?) },
         Virtual::Ttl => Command::SetExpiry { ino, expiry: parse_ttl(value)? },
@@ -188,10 +188,10 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
 }
 
 pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
-    let Some(short_name) = virtual_name(name) else {
+    let Some(bare_name) = virtual_name(name) else {
         return Ok(Command::RemoveXattr { ino, name: Bytes::copy_from_slice(name) });
     };
-    match Virtual::named(short_name).ok_or(Refusal::Invalid)? {
+    match Virtual::named(bare_name).ok_or(Refusal::Invalid)? {
         Virtual::ReplaceIf => Ok(Command::SetReplaceIf { ino, version: None }),
         Virtual::Ttl | Virtual::Expires => Ok(Command::SetExpiry { ino, expiry: ExpiryChange::Clear }),
         Virtual::DefaultTtl => Ok(Command::SetDefaultTtl { ino, ttl_ns: None }),
@@ -368,6 +368,7 @@ mod tests {
             ("expires", "0", ExpiryChange::Clear),
             ("expires", "@1795353252\n", at(1_795_353_252)),
             ("expires", "2026-11-22", at(1_795_305_600)),
+            ("expires", "9999-12-31", at(253_402_214_400)),
             ("expires", "2026-11-22 13:14 utc", at(1_795_353_240)),
             ("expires", "2026-11-22t13:14:12z", at(1_795_353_252)),
             ("expires", "2026-11-22 14:14:12 +0100", at(1_795_353_252)),
@@ -399,6 +400,10 @@ mod tests {
             "2026-11-22T13:14:12",
             "2026-11-22T13:14:12+24:00",
             "2026-11-22T13:14:12ZZ",
+            "2026-11-22T13:14:12+01:00[Asia/Tokyo]",
+            "2026-11-22 13",
+            "2026-11-22T",
+            "1969-12-31",
             "30s",
             " 1",
             "é00:00",

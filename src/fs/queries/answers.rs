@@ -122,7 +122,7 @@ impl State {
     fn xattr(&self, ino: Ino, name: &Bytes) -> Result<Bytes, Refusal> {
         let inode = self.inode(ino)?;
         match syntax::virtual_name(name) {
-            Some(short_name) => self.virtual_attribute(ino, inode, short_name),
+            Some(bare_name) => self.virtual_attribute(ino, inode, bare_name),
             None => self.xattrs.get(&(ino, name.clone())).cloned().ok_or(Refusal::NoSuchXattr),
         }
     }

@@ -16,9 +16,9 @@ const HALF_SECOND_NS: i128 = SECOND_NS / 2;
 const LOCK_LINES_BYTES_MAX: usize = XATTR_VALUE_BYTES_MAX - 4096;
 
 impl State {
-    /// `short_name` is the name without the prefix.
-    pub(super) fn virtual_attribute(&self, ino: Ino, inode: &Inode, short_name: &[u8]) -> Result<Bytes, Refusal> {
-        let text = match Virtual::named(short_name).ok_or(Refusal::Invalid)? {
+    /// `bare_name` is the name without the prefix.
+    pub(super) fn virtual_attribute(&self, ino: Ino, inode: &Inode, bare_name: &[u8]) -> Result<Bytes, Refusal> {
+        let text = match Virtual::named(bare_name).ok_or(Refusal::Invalid)? {
             Virtual::Version => Some(inode.version.0.to_string()),
             Virtual::Change => Some(inode.change.0.to_string()),
             // These can only be set.

@@ -186,8 +186,8 @@ pub(crate) fn at_most(limit: usize, mut objects: impl Iterator<Item = Object>) -
 
 /// Whether this answer about an attribute may change although its inode is not touched: with the time, or with a lock.
 fn is_volatile(name: &[u8], answer: &Result<Answer, Refusal>) -> bool {
-    let Some(short_name) = syntax::virtual_name(name) else { return false };
-    match Virtual::named(short_name) {
+    let Some(bare_name) = syntax::virtual_name(name) else { return false };
+    match Virtual::named(bare_name) {
         Some(Virtual::Version) => false,
         // The remaining time to live falls by itself. But the refusal for an inode without a deadline stays true until
         // a command sets a deadline.

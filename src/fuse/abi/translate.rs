@@ -1,6 +1,6 @@
 //! Conversion between the types of the kernel and those of keelfs.
 
-use fuser::{Errno, FileAttr, FileType, Generation, INodeNo, RenameFlags, StatxAttr, TimeOrNow};
+use fuser::{Errno, FileAttr, FileType, Generation, INodeNo, LockType, Mode, RenameFlags, StatxAttr, TimeOrNow};
 use keelfs_fs::{
     AllocateMode, Attributes, FileKind, Ino, Location, LockMode, LockRange, Name, NewNode, RenameMode, TimeChange,
     Timestamp, XattrMode,
@@ -32,8 +32,8 @@ pub struct CreateMode {
 }
 
 impl CreateMode {
-    pub fn new(mode: u32, umask: u32) -> CreateMode {
-        CreateMode { mode: permissions(mode), umask }
+    pub fn new(mode: Mode, umask: Mode) -> CreateMode {
+        CreateMode { mode: mode.bits().into(), umask: umask.bits().into() }
     }
 }
 
@@ -52,10 +52,6 @@ pub fn location(parent: Ino, name: &OsStr) -> Result<Location, Errno> {
     Ok(Location { parent, name: self::name(name)? })
 }
 
-pub fn permissions(mode: u32) -> u32 {
-    mode & 0o7777
-}
-
 pub fn file_attr(attributes: &Attributes) -> FileAttr {
     FileAttr {
         ino: INodeNo(attributes.ino.0),
@@ -66,7 +62,7 @@ pub fn file_attr(attributes: &Attributes) -> FileAttr {
         ctime: system_time(attributes.ctime),
         crtime: system_time(attributes.btime),
         kind: file_type(attributes.kind),
-        perm: permissions(attributes.mode) as u16,
+        perm: (attributes.mode & 0o7777) as u16,
         nlink: attributes.nlink,
         uid: attributes.uid,
         gid: attributes.gid,
@@ -111,14 +107,14 @@ pub fn file_type(kind: FileKind) -> FileType {
     }
 }
 
-pub fn new_node(mode: u32, rdev: u32) -> Result<NewNode, Errno> {
-    match mode & libc::S_IFMT {
-        libc::S_IFREG | 0 => Ok(NewNode::File),
-        libc::S_IFIFO => Ok(NewNode::Fifo),
-        libc::S_IFSOCK => Ok(NewNode::Socket),
-        libc::S_IFCHR => Ok(NewNode::CharDevice { rdev }),
-        libc::S_IFBLK => Ok(NewNode::BlockDevice { rdev }),
-        _ => Err(Errno::EINVAL),
+pub fn new_node(kind: FileType, rdev: u32) -> Result<NewNode, Errno> {
+    match kind {
+        FileType::RegularFile => Ok(NewNode::File),
+        FileType::NamedPipe => Ok(NewNode::Fifo),
+        FileType::Socket => Ok(NewNode::Socket),
+        FileType::CharDevice => Ok(NewNode::CharDevice { rdev }),
+        FileType::BlockDevice => Ok(NewNode::BlockDevice { rdev }),
+        FileType::Directory | FileType::Symlink => Err(Errno::EINVAL),
     }
 }
 
@@ -193,20 +189,19 @@ pub fn xattr_mode(flags: i32) -> Result<XattrMode, Errno> {
     }
 }
 
-pub fn lock_mode(kind: i32) -> Result<LockMode, Errno> {
+pub fn lock_mode(kind: LockType) -> LockMode {
     match kind {
-        libc::F_RDLCK => Ok(LockMode::Shared),
-        libc::F_WRLCK => Ok(LockMode::Exclusive),
-        libc::F_UNLCK => Ok(LockMode::Unlock),
-        _ => Err(Errno::EINVAL),
+        LockType::Read => LockMode::Shared,
+        LockType::Write => LockMode::Exclusive,
+        LockType::Unlock => LockMode::Unlock,
     }
 }
 
-pub fn kernel_lock_kind(mode: LockMode) -> i32 {
+pub fn kernel_lock_kind(mode: LockMode) -> LockType {
     match mode {
-        LockMode::Shared => libc::F_RDLCK,
-        LockMode::Exclusive => libc::F_WRLCK,
-        LockMode::Unlock => libc::F_UNLCK,
+        LockMode::Shared => LockType::Read,
+        LockMode::Exclusive => LockType::Write,
+        LockMode::Unlock => LockType::Unlock,
     }
 }
 
@@ -223,7 +218,7 @@ pub fn kernel_lock_range(range: LockRange) -> (u64, u64) {
 mod tests {
     use super::*;
 
-    /// How fuser 0.21 converts a `timespec` of a request (its `time.rs`).
+    /// How fuser 0.23 converts a `timespec` of a request (its `time.rs`).
     fn as_fuser_receives(seconds: i64, nanos: u32) -> SystemTime {
         match seconds >= 0 {
             true => UNIX_EPOCH + Duration::new(seconds as u64, nanos),
@@ -232,7 +227,7 @@ mod tests {
         }
     }
 
-    /// How fuser 0.21 converts a `SystemTime` in a reply.
+    /// How fuser 0.23 converts a `SystemTime` in a reply.
     fn as_fuser_sends(time: SystemTime) -> (i64, u32) {
         match time.duration_since(UNIX_EPOCH) {
             Ok(d) => (d.as_secs() as i64, d.subsec_nanos()),

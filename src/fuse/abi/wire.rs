@@ -1,4 +1,4 @@
-//! Reads two fields of a request that fuser 0.21 does not provide: the type, and the inode.
+//! Reads two fields of a request that fuser 0.23 does not provide: the type, and the inode.
 //!
 //! fuser's `Request` has the layout of the kernel's header. That layout is no part of fuser's interface, so keelfs pins
 //! fuser to an exact version.

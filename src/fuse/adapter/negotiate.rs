@@ -19,7 +19,8 @@ use std::os::unix::ffi::OsStrExt;
 /// * CACHE_SYMLINKS: links could be stale.
 /// * ATOMIC_O_TRUNC: the kernel could write mapped pages back during the `open`, so truncated bytes could return.
 ///   During a separate truncation, it holds the pages back.
-/// * SETXATTR_EXT: fuser 0.21 cannot parse the extended requests.
+/// * ASYNC_DIO: the parts of one write could arrive out of order.
+/// * SETXATTR_EXT: the mount decides itself whether an ACL clears the setgid bit, by the file's current group.
 /// * ALLOW_IDMAP: requests would not contain the caller's ids, which permission checks need.
 /// * ABORT_ERROR: fuser would report the normal end of the mount as an error.
 const CAPABILITIES: [InitFlags; 10] = [
@@ -49,6 +50,7 @@ const BACKGROUND_MAX: u16 = 128;
 
 impl Adapter {
     pub fn negotiate(&mut self, config: &mut KernelConfig) -> std::io::Result<()> {
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO | InitFlags::FUSE_SETXATTR_EXT);
         for capability in CAPABILITIES {
             if config.add_capabilities(capability).is_err() {
                 tracing::info!("the kernel does not support {capability:?}");

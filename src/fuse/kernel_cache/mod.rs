@@ -5,7 +5,7 @@
 //!
 //! The mount has two means: its replies to the kernel's requests, and *notifications*, which it sends without a
 //! request. It cannot see their effect, so it records what it has sent, and infers what the kernel may have. [`inode`]
-//! explains that for attributes and pages, and [`names`] for names. docs/kernel.md lists all rules.
+//! explains that for attributes and pages, and [`names`] for names. docs/kernel.md gives an overview.
 //!
 //! Invariant: the kernel may cache attributes or a name only while the mount has a record of that permission, a
 //! *grant*. Before a change completes, the mount looks for the grants that the change affects:

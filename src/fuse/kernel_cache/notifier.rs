@@ -1,7 +1,7 @@
 //! Encodes notifications, and writes them to the FUSE device.
 //!
-//! fuser 0.21 does not fit: it lacks `FUSE_NOTIFY_PRUNE`, hides the result of `FUSE_NOTIFY_INVAL_INODE`, and cannot
-//! send `FUSE_NOTIFY_STORE` without data.
+//! fuser's notifier does not fit: it hides the result of `FUSE_NOTIFY_INVAL_INODE`, and cannot send `FUSE_NOTIFY_STORE`
+//! without data.
 
 use super::directory_nodes::DirectoryNodes;
 use crate::mount::root::Root;

@@ -1,6 +1,6 @@
 //! Makes the mount in the kernel, and passes the open `/dev/fuse`, the *device*, to fuser.
 //!
-//! fuser could mount by itself, but version 0.21 cannot set the file system type `fuse.keelfs` when it mounts as root.
+//! fuser could mount by itself, but keelfs may have to mount long before it can serve, or in another namespace.
 //! Root uses `mount(2)`. Other users need the setuid program `fusermount3`.
 
 use super::error::{DEVICE, FUSERMOUNT, MountError, refused, warn_without_effect};

@@ -8,8 +8,7 @@
 //! as if it still existed, and has the process call `unlink("a")`. The mount replies with success, and the kernel
 //! raises `IN_DELETE`.
 //!
-//! No request of the replay process becomes a command, and no other process sees an old name. docs/kernel.md has all
-//! rules.
+//! No request of the replay process becomes a command, and no other process sees an old name.
 //!
 //! | layer | modules | contents |
 //! |---|---|---|

@@ -9,8 +9,8 @@ use crate::operations::names::{Created, Opened};
 use crate::operations::waiting::UNCHECKED;
 use bytes::Bytes;
 use fuser::{
-    Errno, FileHandle, FopenFlags, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyEmpty, ReplyLock, ReplyLseek,
-    ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
+    Errno, FileHandle, FopenFlags, INodeNo, LockType, ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData,
+    ReplyEmpty, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
 };
 use keelfs_base::limits::NAME_BYTES_MAX;
 use keelfs_fs::{Attributes, LockHolder, Query, Space};
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 const STATFS_BLOCK_BYTES: u32 = 4096;
 
-/// If the kernel no longer knows the request of a reply, fuser 0.21 logs an error. That is normal after the caller was
+/// If the kernel no longer knows the request of a reply, fuser 0.23 logs an error. That is normal after the caller was
 /// killed, so keelfs filters the line out of its log. Returns the target and the message of that line.
 pub fn log_of_killed_caller() -> (&'static str, String) {
     let unknown = std::io::Error::from_raw_os_error(libc::ENOENT);
@@ -78,9 +78,10 @@ respond!(ReplyCreate, Created, |reply, mounted, created| {
     reply.created(&Duration::ZERO, &file_attr(&attributes), GENERATION, handle, flags)
 });
 respond!(ReplyWrite, u32, |reply, length| reply.written(length));
-respond!(ReplyLseek, i64, |reply, offset| reply.offset(offset));
+respond!(ReplyCopyFileRange, u64, |reply, length| reply.copied(length));
+respond!(ReplyLseek, u64, |reply, offset| reply.offset(offset));
 respond!(ReplyLock, Option<LockHolder>, |reply, holder| match holder {
-    None => reply.locked(0, 0, libc::F_UNLCK, 0),
+    None => reply.locked(0, 0, LockType::Unlock, 0),
     Some(LockHolder { range, mode, pid, .. }) => {
         let (start, end) = kernel_lock_range(range);
         reply.locked(start, end, kernel_lock_kind(mode), pid)

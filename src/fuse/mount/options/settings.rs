@@ -29,8 +29,8 @@ pub struct MountOptions {
     pub labels: Vec<String>,
     /// How long an operation may wait for the cluster.
     pub timeout: Duration,
-    /// Operations wait for the cluster without a limit. `timeout` then limits only how long the mount waits when it
-    /// ends.
+    /// Operations wait for the cluster without a limit. `timeout` still limits the calls of the service manager, and
+    /// how long the mount waits when it ends.
     pub hard: bool,
     /// Another mount of this machine may show the same files: the option `nosharecache`.
     pub may_overlap: bool,

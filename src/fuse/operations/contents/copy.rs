@@ -24,7 +24,7 @@ enum CopyMethod {
 
 impl Call {
     /// Returns the number of copied bytes. If it is less than `length`, the caller continues with another call.
-    pub async fn copy(&self, from: Position, to: Position, to_handle: u64, length: u64) -> Result<u32, Errno> {
+    pub async fn copy(&self, from: Position, to: Position, to_handle: u64, length: u64) -> Result<u64, Errno> {
         let from = Position { ino: self.cluster_ino(from.ino), ..from };
         let Copied(bytes) = match self.choose_copy_method(from, to, length).await? {
             CopyMethod::Write(data) if data.is_empty() => return Ok(0),
@@ -48,7 +48,7 @@ impl Call {
         let min_size = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
         self.prepare_change_reply(to.ino, None, min_size).await;
         self.sync_if_synchronous(to.ino, to_handle).await?;
-        u32::try_from(bytes).map_err(|_| Errno::EIO)
+        Ok(bytes)
     }
 
     async fn choose_copy_method(&self, from: Position, to: Position, length: u64) -> Result<CopyMethod, Errno> {

@@ -1,15 +1,14 @@
 //! Finds the data and the holes of a sparse file. The kernel handles the other kinds of `lseek(2)` itself.
 
 use crate::operations::call::Call;
-use fuser::Errno;
+use fuser::{Errno, Whence};
 use keelfs_fs::{Attributes, HOLE_BLOCK_BYTES, Ino};
 use keelfs_proxy::ask;
 
 impl Call {
     /// `lseek(2)` with `SEEK_DATA` or `SEEK_HOLE`. Only a whole block of [`HOLE_BLOCK_BYTES`] without data counts as a
     /// hole.
-    pub async fn seek(&self, ino: Ino, offset: i64, whence: i32) -> Result<i64, Errno> {
-        let offset = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
+    pub async fn seek(&self, ino: Ino, offset: u64, whence: Whence) -> Result<u64, Errno> {
         let Attributes { size, allocated, .. } = self.attributes(ino).await?;
         // A program may have filled a hole through a mapping, which the cluster learns only from a write-back.
         if allocated < size && !self.mounted.fencing.open_files().mappers(ino).is_empty() {
@@ -18,11 +17,10 @@ impl Call {
 
         let found = match whence {
             _ if offset >= size => None,
-            libc::SEEK_DATA => self.next_data_block(ino, offset).await?.map(|block| block.max(offset)),
-            libc::SEEK_HOLE => self.ask(ask::empty_block(ino, offset)).await?,
-            _ => return Err(Errno::EINVAL),
+            Whence::Data => self.next_data_block(ino, offset).await?.map(|block| block.max(offset)),
+            Whence::Hole => self.ask(ask::empty_block(ino, offset)).await?,
         };
-        i64::try_from(found.ok_or(Errno::ENXIO)?).map_err(|_| Errno::EOVERFLOW)
+        found.ok_or(Errno::ENXIO)
     }
 
     /// The start of the first block with data, from the block that contains `offset` on.

@@ -121,8 +121,7 @@ impl Call {
     }
 
     /// Set an ACL. A new access ACL clears the setgid bit, unless the caller is in the file's group or has
-    /// `CAP_FSETID`. The mount decides that itself: the kernel sends its decision only with `FUSE_SETXATTR_EXT`, which
-    /// fuser does not support.
+    /// `CAP_FSETID`.
     async fn set_acl(&self, ino: Ino, kind: AclKind, value: Bytes) -> Result<(), Errno> {
         let attributes = self.attributes(ino).await?;
         self.check_owner(&attributes)?;

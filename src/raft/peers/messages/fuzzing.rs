@@ -4,8 +4,8 @@
 use super::*;
 use std::ops::Range;
 
-/// Whether the message can be decoded as a request of its kind, or for some kinds as a response. [`INTRODUCE`] and
-/// [`LEASE`] are not covered, and give `false` like an unknown kind.
+/// Whether the message can be decoded as a request of its kind, or for some kinds as a response. A kind that is
+/// not covered, such as [`INTRODUCE`], gives `false` like an unknown kind.
 pub fn is_decodable(message: &Message) -> bool {
     fn is<T: DeserializeOwned>(message: &Message) -> bool {
         header::<T>(message).is_ok()
