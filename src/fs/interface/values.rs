@@ -8,9 +8,7 @@
 
 use super::arguments::{ExpiryChange, Quota};
 use crate::interface::reply::Refusal;
-use jiff::civil::DateTime;
-use jiff::fmt::temporal::Pieces;
-use std::time::Duration;
+use std::time::UNIX_EPOCH;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// The years 2001 to 5138. A user who gives another number probably means a duration, a year, a date, or milliseconds.
@@ -247,24 +245,50 @@ pub(super) fn parse_decimal(digits: &[u8]) -> Result<u64, Refusal> {
 
 /// Parse `2027-12-25` to the Unix seconds of its beginning in UTC.
 pub fn parse_date(text: &[u8]) -> Option<i64> {
-    parse_time(&[text.trim_ascii(), b" 00:00Z"].concat())
+    parse_utc(&[text.trim_ascii(), b"T00:00:00"].concat())
 }
 
-/// Parse a date from 1970 on and a time with its zone, as `date -Is`, `date --rfc-3339=ns` and `date '+%F %T %Z'` print
-/// them, to Unix seconds, rounded up. A name such as `CST` has several meanings, so the only names are `UTC` and `GMT`.
+/// Parse a date and a time with its zone, as `date -Is`, `date --rfc-3339=ns` and `date '+%F %T %Z'` print them, to
+/// Unix seconds. A parser for all of ISO 8601 would be dangerous: it takes `T18-15` for an hour with a zone.
 fn parse_time(text: &[u8]) -> Option<i64> {
-    let text = std::str::from_utf8(text).ok()?.to_ascii_uppercase().replace("UTC", "Z").replace("GMT", "Z");
-    let (date, time) = text.split_once(['T', ' '])?;
-    let iso_8601 = format!("{date}T{}", time.replace(' ', ""));
+    let (date, rest) = text.split_at_checked("2027-12-25".len())?;
+    let [b'T' | b't' | b' ', after_separator @ ..] = rest else { return None };
+    let (time, zone) = split_where(after_separator.trim_ascii_start(), |b| !is_numeric(b) && b != b':' && b != b',');
 
-    // jiff's `Timestamp` ends before the last day of 9999.
-    let pieces = Pieces::parse(&iso_8601).ok().filter(|pieces| pieces.time_zone_annotation().is_none())?;
-    let offset = pieces.to_numeric_offset().filter(|offset| offset.seconds().unsigned_abs() < 24 * 3600)?;
-    let as_if_utc =
-        pieces.date().to_datetime(pieces.time()?).duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0));
-    let as_if_utc = Duration::try_from(as_if_utc).ok()?;
-    let seconds = i64::try_from(as_if_utc.as_nanos().div_ceil(SECOND_NS.into())).ok()?;
-    seconds.checked_sub(offset.seconds().into())
+    // `date -Ins` prints a decimal comma, and users omit the seconds. `parse_utc` accepts neither.
+    let time_with_point: Vec<u8> = time.iter().map(|b| if *b == b',' { b'.' } else { *b }).collect();
+    let omitted_seconds: &[u8] = if time.len() == "18:00".len() { b":00" } else { b"" };
+
+    let as_if_utc = parse_utc(&[date, b"T", &time_with_point, omitted_seconds].concat())?;
+    as_if_utc.checked_sub(parse_zone(zone.trim_ascii())?)
+}
+
+/// Parse `2027-12-25T18:00:00` as UTC to Unix seconds, rounded up. The year must be between 1970 and 9999.
+fn parse_utc(text: &[u8]) -> Option<i64> {
+    let time = humantime::parse_rfc3339_weak(std::str::from_utf8(text).ok()?).ok()?;
+    let since_epoch = time.duration_since(UNIX_EPOCH).ok()?;
+    let has_fraction = since_epoch.subsec_nanos() > 0;
+    i64::try_from(since_epoch.as_secs()).ok()?.checked_add(i64::from(has_fraction))
+}
+
+/// Parse `Z`, `UTC`, `GMT`, `+01`, `+0130` or `+01:30` to seconds east of UTC. Other names of zones are refused,
+/// because a name such as `CST` has several meanings.
+fn parse_zone(zone: &[u8]) -> Option<i64> {
+    let (sign, hours, minutes) = match *zone.to_ascii_uppercase() {
+        [b'Z'] | [b'U', b'T', b'C'] | [b'G', b'M', b'T'] => return Some(0),
+        [sign @ (b'+' | b'-'), h1, h2] => (sign, [h1, h2], *b"00"),
+        [sign @ (b'+' | b'-'), h1, h2, m1, m2] | [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => {
+            (sign, [h1, h2], [m1, m2])
+        }
+        _ => return None,
+    };
+    let hours = parse_decimal(&hours).ok()?;
+    let minutes = parse_decimal(&minutes).ok()?;
+    if hours > 23 || minutes > 59 {
+        return None;
+    }
+    let seconds = i64::try_from(hours.saturating_mul(60).saturating_add(minutes).saturating_mul(60)).ok()?;
+    Some(if sign == b'-' { seconds.saturating_neg() } else { seconds })
 }
 
 #[cfg(test)]
