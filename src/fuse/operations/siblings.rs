@@ -60,9 +60,10 @@ impl Call {
 
     /// `EBUSY` if the caller, which empties this file, has it open through a sibling, as `cp` has its source.
     pub(super) fn check_not_emptying_source(&self, ino: Ino) -> Result<(), Errno> {
-        let Some(siblings) = &self.mounted.siblings else { return Ok(()) };
-        let siblings = siblings.devices();
-        if siblings.is_empty() || !devices_of_descriptors(self.tid, ino).any(|device| siblings.contains(&device)) {
+        let Some(siblings) = self.mounted.siblings.as_ref().filter(|siblings| siblings.may_exist()) else {
+            return Ok(());
+        };
+        if !devices_of_descriptors(self.tid, ino).any(|device| siblings.devices().contains(&device)) {
             return Ok(());
         }
         let message = "cannot empty a file that the same program has open through another mount, because a copy of the \

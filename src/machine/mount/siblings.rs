@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// For how long [`Siblings::may_exist`] repeats its result.
-const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The kernel caches a name for less than this time.
+const NAME_TIME: Duration = Duration::from_millis(100);
 
 struct Announced {
     directory: MountedDirectory,
@@ -41,7 +43,7 @@ pub(super) fn of(directory: MountedDirectory, scope: &[u8]) -> Option<Arc<dyn Si
 /// Waits until the siblings have noticed this new mount, and their kernel has dropped the names that it had cached.
 pub(super) async fn until_noticed(siblings: Option<&dyn Siblings>) {
     if siblings.is_some_and(Siblings::may_exist) {
-        tokio::time::sleep(2 * SEARCH_INTERVAL).await;
+        tokio::time::sleep(SEARCH_INTERVAL + NAME_TIME).await;
     }
 }
 
