@@ -167,7 +167,10 @@ impl UnfinishedFile {
 
 impl Drop for UnfinishedFile {
     fn drop(&mut self) {
-        if !self.is_released {
+        // After somebody has deleted this file, another backup may have taken the name.
+        let identity = |file: Metadata| (file.dev(), file.ino());
+        let is_own = fs::metadata(&self.temporary).map(identity).ok() == self.file.metadata().map(identity).ok();
+        if is_own && !self.is_released {
             let _ = fs::remove_file(&self.temporary);
         }
     }
@@ -181,11 +184,14 @@ mod tests {
     fn a_backup_that_has_lost_its_name_leaves_the_file_of_the_other() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("archive");
-        let first = ArchiveTarget::open(Some(&path)).unwrap();
-        fs::remove_file(path.with_extension("part")).unwrap();
-        let second = ArchiveTarget::open(Some(&path)).unwrap();
-        assert!(first.keep().is_err());
-        second.keep().unwrap();
+        let endings: [fn(ArchiveTarget); 2] = [drop, |complete| assert!(complete.keep().is_err())];
+        for end in endings {
+            let first = ArchiveTarget::open(Some(&path)).unwrap();
+            fs::remove_file(path.with_extension("part")).unwrap();
+            let second = ArchiveTarget::open(Some(&path)).unwrap();
+            end(first);
+            second.keep().unwrap();
+        }
     }
 
     #[test]
