@@ -102,7 +102,7 @@ pub fn size(text: &str) -> Result<u64, String> {
 pub fn signal(text: &str) -> Result<Signal, String> {
     let name = format!("SIG{}", text.to_uppercase().trim_start_matches("SIG"));
     let signal = text.parse::<i32>().map_or_else(|_| name.parse(), Signal::try_from);
-    signal.map_err(|_| "unknown signal; use KILL, TERM, STOP, CONT, or another one of `kill -l`".into())
+    signal.map_err(|_| "unknown signal; use a name such as KILL, TERM, STOP or CONT, or a number".into())
 }
 
 #[cfg(test)]
