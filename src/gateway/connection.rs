@@ -8,6 +8,7 @@ use super::operations::{self, Download};
 use super::parser::{Parsed, Parser, Request};
 use super::responses::Response;
 use keelfs_base::limits::{CS733_IDLE_SECONDS_MAX, CS733_TRANSFER_SECONDS_MAX};
+use keelfs_base::telemetry::repeated::Repeated;
 use keelfs_client::Client;
 use keelfs_net::Users;
 use std::io;
@@ -32,6 +33,7 @@ pub struct Common {
     pub client: Client,
     pub budget: Budget,
     pub users: Users,
+    pub warnings: Repeated,
 }
 
 /// Serve one client until it disconnects, is too slow, sends a request whose end cannot be found, or `stop` is
@@ -91,6 +93,8 @@ enum Received {
 impl Connection {
     async fn run(&mut self, stop: &CancellationToken) -> io::Result<()> {
         if let Err(why) = self.common.users.check(self.socket.local_addr()?, self.socket.peer_addr()?) {
+            // A client that reads no response learns of this only from the log.
+            self.common.warnings.warn("user", format_args!("refused a cs733 client: {why}"));
             Response::AccessDenied.append_to(&mut self.out);
             // Boxed for the same reason as below.
             Box::pin(self.close()).await?;

@@ -33,7 +33,6 @@ mod responses;
 use clients::Clients;
 use connection::Common;
 use keelfs_base::limits::{CS733_CONNECTIONS_MAX, CS733_OPERATION_SECONDS_MAX, within_open_files};
-use keelfs_base::telemetry::repeated::Repeated;
 use keelfs_client::Client;
 use keelfs_net::Port;
 use keelfs_proxy::Proxy;
@@ -78,9 +77,10 @@ async fn serve_at_most(connections: usize, proxy: Proxy, port: Port, stop: Cance
         client: Client::new(proxy, Duration::from_secs(CS733_OPERATION_SECONDS_MAX)),
         budget: Default::default(),
         users,
+        warnings: Default::default(),
     };
     let mut clients = Clients::at_most(connections);
-    let warnings = Repeated::default();
+    let warnings = &common.warnings;
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
         let (socket, address) = match accepted {
             Ok(accepted) => accepted,
