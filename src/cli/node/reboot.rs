@@ -1,7 +1,9 @@
 //! `keelfs reboot`: reboots this machine in its turn.
 
+use crate::cli::find;
 use crate::cli::output::Output;
 use keelfs_machine::error::{ExitError, ExitResult};
+use keelfs_machine::mount::next_boot;
 use keelfs_machine::turn::reboot;
 use serde_json::json;
 use std::time::Duration;
@@ -9,6 +11,10 @@ use std::time::Duration;
 pub async fn reboot(limit: Duration, output: Output) -> ExitResult {
     if !rustix::process::geteuid().is_root() {
         return Err(ExitError::failed("only root can reboot: use sudo"));
+    }
+    if let Some(danger) = next_boot::danger(&find::node_of_package()?).await {
+        let advice = "Correct that first. To reboot anyway, run `systemctl reboot`";
+        return Err(ExitError::failed(format!("cannot reboot safely: {danger}. {advice}")));
     }
     // The terminal may be gone, and this process must still keep the turn until the shutdown has begun.
     let show_step = |step: &str| _ = output.print_text(step);

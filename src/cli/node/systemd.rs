@@ -23,7 +23,7 @@ pub fn run(command: SystemdCommand, output: Output) -> ExitResult {
         // After an upgrade of the package.
         SystemdCommand::Restart { timeout } => {
             let show_step = |step: &str| _ = output.print_text(&format!("keelfs: {step}"));
-            block_on(restart::run(timeout, &show_step))
+            block_on(restart::run(&find::node_of_package()?, timeout, &show_step))
         }
         // After an upgrade too. Running mounts keep their release, so only a later boot would show a refusal.
         SystemdCommand::CheckFstab => block_on(async {

@@ -26,18 +26,39 @@ pub fn bad_options() -> Vec<String> {
     lines().iter().filter_map(|line| Some(failure(&line.target, &options_of(line).err()?))).collect()
 }
 
-/// Only the nodes can tell whether two lines name one cluster, so a line whose nodes do not respond is left out.
-pub async fn overlaps(local: &Local) -> Vec<String> {
-    let of_node = directory_of_node(local);
+/// With such an option, the node does not start either.
+pub fn bad_option_of_node(local: &Local) -> Option<String> {
+    let (file, settings) = local.settings_of_node().filter(|(_, settings)| settings.mount.is_some())?;
+    let why = mount_options(&settings.options).err()?;
+    Some(format!("{} has an option that keeps the node from starting: {why}", shell_word(file)))
+}
+
+/// What could leave the machine without its node or its main mount after a boot. Of two mounts that overlap, either
+/// may come first.
+pub async fn danger(local: &Local) -> Option<String> {
     let mut lines = lines();
+    lines.retain(|line| !line.has("noauto"));
+    bad_option_of_node(local).or(overlaps_of_lines(lines, local).await.pop())
+}
+
+pub async fn overlaps(local: &Local) -> Vec<String> {
+    let lines = lines();
     // An earlier release has allowed overlapping mounts by hand, which fstab does not show.
     let targets: Vec<PathBuf> = lines.iter().map(|line| line.target.clone()).collect();
     let mut failures = Vec::new();
-    if let Some(directory) = &of_node
+    if let Some(directory) = directory_of_node(local)
         && let Err(why) = directory.check_remount(&targets)
     {
         failures.push(failure(directory.point(), &why));
     }
+    failures.extend(overlaps_of_lines(lines, local).await);
+    failures
+}
+
+/// Only the nodes can tell whether two lines name one cluster, so a line whose nodes do not respond is left out.
+async fn overlaps_of_lines(mut lines: Vec<FstabLine>, local: &Local) -> Vec<String> {
+    let of_node = directory_of_node(local);
+    let mut failures = Vec::new();
     if lines.len() + usize::from(of_node.is_some()) < 2 {
         return failures;
     }

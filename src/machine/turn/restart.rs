@@ -11,7 +11,9 @@ use super::{Awaited, Exemption, Permission, cluster, running_node};
 use crate::console::warn;
 use crate::error::{Exit, ExitError, ExitResult};
 use crate::host::manager::{self, NODE_UNIT};
+use crate::mount::next_boot;
 use crate::process::programs;
+use crate::settings::local::Local;
 use keelfs_monitor::health::TO_RESTART_IN_TURN;
 use keelfs_net::{NodeId, Release};
 use std::process::Command;
@@ -23,7 +25,11 @@ use tokio::time::sleep;
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub async fn run(limit: Duration, show_step: &dyn Fn(&str)) -> ExitResult {
+pub async fn run(local: &Local, limit: Duration, show_step: &dyn Fn(&str)) -> ExitResult {
+    if let Some(why) = next_boot::bad_option_of_node(local) {
+        let later = format!("Then {TO_RESTART_IN_TURN}");
+        return Err(ExitError::failed(format!("the node keeps running the previous program, because {why}. {later}")));
+    }
     if let Err(why) = check_releases().await {
         let later = "See docs/upgrades.md";
         return Err(ExitError::failed(format!("the node keeps running the previous program, because {why}. {later}")));
