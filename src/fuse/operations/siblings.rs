@@ -63,7 +63,8 @@ impl Call {
         let Some(siblings) = self.mounted.siblings.as_ref().filter(|siblings| siblings.may_exist()) else {
             return Ok(());
         };
-        if !devices_of_descriptors(self.tid, ino).any(|device| siblings.devices().contains(&device)) {
+        let mut others = devices_of_descriptors(self.tid, ino).filter(|device| Some(*device) != self.mounted.device);
+        if !others.any(|device| siblings.devices().contains(&device)) {
             return Ok(());
         }
         let message = "cannot empty a file that the same program has open through another mount, because a copy of the \
