@@ -12,7 +12,11 @@ pub async fn reboot(limit: Duration, output: Output) -> ExitResult {
     if !rustix::process::geteuid().is_root() {
         return Err(ExitError::failed("only root can reboot: use sudo"));
     }
-    if let Some(danger) = next_boot::danger(&find::node_of_package()?).await {
+    let danger = match find::node_of_package() {
+        Ok(local) => next_boot::danger(&local).await,
+        Err(unusable_settings) => Some(unusable_settings.message),
+    };
+    if let Some(danger) = danger {
         let advice = "Correct that first. To reboot anyway, run `systemctl reboot`";
         return Err(ExitError::failed(format!("cannot reboot safely: {danger}. {advice}")));
     }

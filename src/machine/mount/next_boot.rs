@@ -23,12 +23,17 @@ pub fn failure(point: &Path, why: &ExitError) -> String {
 }
 
 pub fn bad_options() -> Vec<String> {
-    lines().iter().filter_map(|line| Some(failure(&line.target, &options_of(line).err()?))).collect()
+    lines().iter().filter_map(bad_option).collect()
+}
+
+fn bad_option(line: &FstabLine) -> Option<String> {
+    Some(failure(&line.target, &options_of(line).err()?))
 }
 
 /// With such an option, the node does not start either.
 pub fn bad_option_of_node(local: &Local) -> Option<String> {
-    let (file, settings) = local.settings_of_node().filter(|(_, settings)| settings.mount.is_some())?;
+    local.open_node().ok().filter(|node| !node.removed)?;
+    let (file, settings) = local.settings_of_node()?;
     let why = mount_options(&settings.options).err()?;
     Some(format!("{} has an option that keeps the node from starting: {why}", shell_word(file)))
 }
@@ -38,7 +43,10 @@ pub fn bad_option_of_node(local: &Local) -> Option<String> {
 pub async fn danger(local: &Local) -> Option<String> {
     let mut lines = lines();
     lines.retain(|line| !line.has("noauto"));
-    bad_option_of_node(local).or(overlaps_of_lines(lines, local).await.pop())
+    match bad_option_of_node(local).or_else(|| lines.iter().find_map(bad_option)) {
+        None => overlaps_of_lines(lines, local).await.pop(),
+        bad_option => bad_option,
+    }
 }
 
 pub async fn overlaps(local: &Local) -> Vec<String> {

@@ -16,15 +16,18 @@ for said in upgrade.out doctor.out; do
     grep -F "the next mount of /masked will fail: the mount option 'umask=077'" "$said"
     [ "$(grep -c 'will fail' "$said")" = 2 ]
 done
-if keelfs reboot 2>reboot.out; then
-    exit 1
-fi
-grep -F 'cannot reboot safely: the next mount of /second will fail' reboot.out
+for point in /masked /second; do
+    if keelfs reboot 2>reboot.out; then
+        exit 1
+    fi
+    grep -F "cannot reboot safely: the next mount of $point will fail" reboot.out
+    sed -i "\\| $point |d" /etc/fstab
+done
 rm /etc/fstab
 
 # The node could not start with this option, so an upgrade does not stop it.
 cp /etc/keelfs/keelfs.toml settings.toml
-sed -i -e '/^options/d' -e '1i options = ["umask=022"]' /etc/keelfs/keelfs.toml
+sed -i -e '/^options/d' -e '/^mount /d' -e '1i options = ["umask=022"]' /etc/keelfs/keelfs.toml
 if keelfs systemd restart 2>restart.out; then
     exit 1
 fi
