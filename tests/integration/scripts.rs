@@ -235,8 +235,9 @@ fn a_long_build_reports_progress_without_a_terminal() {
 
 #[test]
 fn replacing_a_release_build_is_announced() {
-    let stand_ins = StandIns::new(&[("cargo", "true"), ("release/deps/keelfs-1", "false"), ("quick/keelfs", "true")]);
-    let built = stand_ins.0.path().join("release/deps/keelfs-1");
+    let program = "release/build/keelfs/1/out/keelfs";
+    let stand_ins = StandIns::new(&[("cargo", "true"), (program, "false"), ("quick/keelfs", "true")]);
+    let built = stand_ins.0.path().join(program);
     fs::File::open(&built).and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("an old program");
     fs::hard_link(built, stand_ins.0.path().join("release/keelfs")).expect("a link");
     for is_announced in [true, false] {

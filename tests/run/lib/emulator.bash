@@ -82,7 +82,7 @@ have_arm_programs() {
 # arm_tests CARGO-ARGUMENT…: builds these tests, and prints their paths. The package's program does the work, so they are not optimized.
 arm_tests() {
     CARGO_INCREMENTAL=0 RUSTFLAGS=-Copt-level=0 cargo test --no-run --quiet --locked --manifest-path "$root/Cargo.toml" \
-        --message-format json-render-diagnostics "$@" | sed -n 's/.*"executable":"\([^"]*\/deps\/[^"]*\)".*/\1/p'
+        --message-format json-render-diagnostics "$@" | sed -n 's/.*"executable":"\([^"]*-[0-9a-f]\{16\}\)".*/\1/p'
 }
 
 # make_guest DIRECTORY COMMAND…: creates the disk and the first files of a guest. They load the modules of $kernel, mount the rest,
