@@ -27,7 +27,7 @@ pub struct UnfinishedFile {
     temporary: PathBuf,
     /// The name that the complete file gets.
     path: PathBuf,
-    /// `temporary` no longer names this file.
+    /// `temporary` must not be deleted: the archive has its final name, or another backup has taken this one.
     is_released: bool,
 }
 

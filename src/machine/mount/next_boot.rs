@@ -32,8 +32,8 @@ fn bad_option(line: &FstabLine) -> Option<String> {
 
 /// With such an option, the node does not start either.
 pub fn bad_option_of_node(local: &Local) -> Option<String> {
-    local.open_node().ok().filter(|node| !node.removed)?;
-    let (file, settings) = local.settings_of_node()?;
+    let has_node = local.open_node().is_ok_and(|node| !node.removed);
+    let (file, settings) = local.settings_of_node().filter(|_| has_node)?;
     let why = mount_options(&settings.options).err()?;
     Some(format!("{} has an option that keeps the node from starting: {why}", shell_word(file)))
 }
@@ -43,10 +43,10 @@ pub fn bad_option_of_node(local: &Local) -> Option<String> {
 pub async fn danger(local: &Local) -> Option<String> {
     let mut lines = lines();
     lines.retain(|line| !line.has("noauto"));
-    match bad_option_of_node(local).or_else(|| lines.iter().find_map(bad_option)) {
-        None => overlaps_of_lines(lines, local).await.pop(),
-        bad_option => bad_option,
+    if let Some(refusal) = bad_option_of_node(local).or_else(|| lines.iter().find_map(bad_option)) {
+        return Some(refusal);
     }
+    overlaps_of_lines(lines, local).await.pop()
 }
 
 pub async fn overlaps(local: &Local) -> Vec<String> {
