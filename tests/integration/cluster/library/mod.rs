@@ -6,7 +6,7 @@ mod modes;
 use super::manual::page;
 use crate::common::process::run;
 use crate::common::{Cluster, PATIENCE, rounds, wait_for};
-use keelfs::client::{Client, ConnectOptions, ErrorKind, WriteOptions};
+use keelfs::client::{Client, ConnectOptions, ErrorKind, RestoreOptions, WriteOptions};
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Write};
@@ -377,6 +377,11 @@ async fn scoped_certificates_quotas_links_and_expiry_hold() {
     if rustix::process::geteuid().is_root() {
         rustix::fs::setxattr(&app, "user.keelfs.quota", b"8M", rustix::fs::XattrFlags::empty()).expect("a quota");
         assert_eq!(kind(writer.copy("/large", "/copy", WriteOptions::new()).await), ErrorKind::QuotaExceeded);
+        cluster
+            .keelfs(&["snapshot", "create", "s", "--dir", &cluster.directory().display().to_string()])
+            .expect_success();
+        let snapshot = writer.snapshot("s").await.expect("the snapshot");
+        assert_eq!(kind(snapshot.restore("/", RestoreOptions::new().to("/copy")).await), ErrorKind::QuotaExceeded);
     }
     assert_eq!(names(&app), ["large", "link"]);
 }
