@@ -68,7 +68,7 @@ pub use release::Release;
 pub use server::{Handler, Server};
 pub use tls_error::{DateError, is_revocation};
 pub use users::Users;
-pub use wire::{Dialer, Listener, Port, Wire, dial_through, listen};
+pub use wire::{Dialer, Listener, Port, Unsent, Wire, dial_through, listen};
 
 /// For fuzzing: do these bytes begin with a complete frame?
 #[doc(hidden)]

@@ -6,7 +6,6 @@
 use super::dial::connect;
 use super::message::Purpose;
 use super::users::Users;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use keelfs_base::timing::{CONTROL_UNACKNOWLEDGED_MAX, UNACKNOWLEDGED_MAX};
 use rustix::net::sockopt;
@@ -43,8 +42,15 @@ pub struct Port {
     pub users: Users,
 }
 
+/// What becomes of the bytes that are written but not yet sent, when a connection is closed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Unsent {
+    Delivered,
+    Dropped,
+}
+
 pub trait Dialer: 'static {
-    fn dial(&self, address: SocketAddr) -> BoxFuture<'static, Result<Wire>>;
+    fn dial(&self, address: SocketAddr, unsent: Unsent) -> BoxFuture<'static, Result<Wire>>;
 }
 
 thread_local! {
@@ -65,12 +71,22 @@ pub fn dial_through(dialer: Rc<dyn Dialer>) {
 /// 2. Its heartbeats still reach the followers, so they elect no other node.
 /// 3. The leader gets no TCP acknowledgements either. When the time is over, its kernel closes the connections, the
 ///    heartbeats end, and the followers begin an election.
+///
+/// Entries count as heartbeats too, and a slow link may need minutes for those that the kernel holds. So they are
+/// dropped when their connection is closed.
 pub(super) fn dial(address: SocketAddr, purpose: Purpose) -> BoxFuture<'static, Result<Wire>> {
     let unacknowledged_max = if purpose == Purpose::Control { CONTROL_UNACKNOWLEDGED_MAX } else { UNACKNOWLEDGED_MAX };
-    match DIALER.with_borrow(Clone::clone) {
-        Some(dialer) => dialer.dial(address),
-        None => async move { configure(connect(address).await?, unacknowledged_max) }.boxed(),
+    let unsent = if purpose == Purpose::Append { Unsent::Dropped } else { Unsent::Delivered };
+    if let Some(dialer) = DIALER.with_borrow(Clone::clone) {
+        return dialer.dial(address, unsent);
     }
+    Box::pin(async move {
+        let stream = connect(address).await?;
+        if unsent == Unsent::Dropped {
+            sockopt::set_socket_linger(&stream, Some(Duration::ZERO))?;
+        }
+        configure(stream, unacknowledged_max)
+    })
 }
 
 /// Listen at an address. If it is 0.0.0.0 and `with_ipv6` is set, listen on all IPv6 addresses too, provided that the

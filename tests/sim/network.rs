@@ -8,7 +8,7 @@ use crate::os::{self, Rng};
 use crate::trace::Trace;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, poll_fn};
-use keelfs_net::{Dialer, Listener, Wire};
+use keelfs_net::{Dialer, Listener, Unsent, Wire};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -102,6 +102,7 @@ enum Event {
 struct Dial {
     from: Host,
     to: Host,
+    unsent: Unsent,
     waker: Option<Waker>,
     answer: Option<io::Result<Wire>>,
 }
@@ -305,6 +306,16 @@ impl Inner {
         self.schedule(at, Event::Deliver(id));
     }
 
+    /// Only a slow link has unsent bytes. On other links, all are on their way already.
+    fn drop_unsent(&mut self, id: u64) {
+        let Some(pipe) = self.pipes.get(&id) else { return };
+        let is_slow = self.rate(pipe.from, pipe.to).is_some();
+        if let Some(pipe) = self.pipes.get_mut(&id).filter(|_| is_slow) {
+            pipe.sent.clear();
+            pipe.crossed_at = None;
+        }
+    }
+
     fn deliver(&mut self, id: u64, now: u64, wakers: &mut Vec<Waker>) {
         let Some(pipe) = self.pipes.get(&id) else { return };
         let (from, to, boots, stuck_since) = (pipe.from, pipe.to, pipe.boots, pipe.stuck_since);
@@ -387,7 +398,7 @@ impl Inner {
 
     fn arrive(&mut self, id: u64, network: &Network, wakers: &mut Vec<Waker>) {
         let Some(dial) = self.dials.get(&id) else { return };
-        let (from, to) = (dial.from, dial.to);
+        let (from, to, unsent) = (dial.from, dial.to, dial.unsent);
         // If it is unreachable there is no response, and the dialling side times out.
         if !self.reachable(from, to) || !self.reachable(to, from) {
             return;
@@ -398,8 +409,8 @@ impl Inner {
             let (there, back) = (self.id(), self.id());
             self.pipes.insert(there, Pipe::new(from, to, boots, back));
             self.pipes.insert(back, Pipe::new(to, from, (boots.1, boots.0), there));
-            let called = network.wire(there, back);
-            let caller = network.wire(back, there);
+            let called = network.wire(there, back, Unsent::Delivered);
+            let caller = network.wire(back, there, unsent);
             if let Some(state) = self.hosts.get_mut(&to) {
                 state.arrived.push_back((called, address(from)));
                 wakers.extend(state.acceptor.take());
@@ -448,21 +459,21 @@ impl Pipe {
 
 impl Network {
     /// One end of a connection. It reads one pipe and writes the other.
-    fn wire(&self, read: u64, write: u64) -> Wire {
+    fn wire(&self, read: u64, write: u64, unsent: Unsent) -> Wire {
         Wire {
             read: Box::new(ReadEnd { network: self.clone(), pipe: read }),
-            write: Box::new(WriteEnd { network: self.clone(), pipe: write }),
+            write: Box::new(WriteEnd { network: self.clone(), pipe: write, unsent }),
         }
     }
 }
 
 impl Dialer for Network {
-    fn dial(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<Wire>> {
+    fn dial(&self, to: SocketAddr, unsent: Unsent) -> BoxFuture<'static, io::Result<Wire>> {
         let network = self.clone();
         let id = {
             let mut inner = self.inner.lock();
             let (id, from, to) = (inner.id(), inner.current, host_of(to));
-            inner.dials.insert(id, Dial { from, to, waker: None, answer: None });
+            inner.dials.insert(id, Dial { from, to, unsent, waker: None, answer: None });
             let at = os::now_ms() + inner.latency(from, to);
             inner.schedule(at, Event::Arrive(id));
             id
@@ -571,6 +582,7 @@ impl Drop for ReadEnd {
 struct WriteEnd {
     network: Network,
     pipe: u64,
+    unsent: Unsent,
 }
 
 impl AsyncWrite for WriteEnd {
@@ -602,6 +614,10 @@ impl AsyncWrite for WriteEnd {
 
 impl Drop for WriteEnd {
     fn drop(&mut self) {
-        self.network.inner.lock().send(self.pipe, Vec::new());
+        let mut inner = self.network.inner.lock();
+        if self.unsent == Unsent::Dropped {
+            inner.drop_unsent(self.pipe);
+        }
+        inner.send(self.pipe, Vec::new());
     }
 }

@@ -79,7 +79,7 @@ impl LinkState {
         // accept it, the TLS error comes from the first read, which is in our own handshake.
         let welcome =
             handshake::connect(&mut stream, &hello, self.admission.as_deref()).await.map_err(tls::described)?;
-        Ok(Connection::run(wire, certificate, welcome.cluster, self.arrivals.clone()))
+        Ok(Connection::run(wire, certificate, welcome.cluster, self.arrivals.clone(), self.abort.clone()))
     }
 }
 

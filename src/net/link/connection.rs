@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use uuid::Uuid;
 
 use super::arrivals::{Arrivals, LARGE_BYTES};
@@ -28,13 +28,14 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Start the task of a new connection. It ends when either direction fails, the link is dropped, or the server's
-    /// `certificate` is no longer accepted.
+    /// Start the task of a new connection. It ends when either direction fails, the link is dropped or aborted, or the
+    /// server's `certificate` is no longer accepted.
     pub(super) fn run(
         Wire { read, write }: Wire,
         certificate: Option<PeerCertificate>,
         cluster: Uuid,
         arrivals: Arc<Arrivals>,
+        abort: Arc<Notify>,
     ) -> Connection {
         let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
         let pending = Arc::new(PendingCalls::new());
@@ -42,10 +43,12 @@ impl Connection {
 
         let task_pending = pending.clone();
         let task_writer = writer.clone();
+        let aborted = abort.notified_owned();
         tokio::spawn(async move {
             let why = tokio::select! {
                 why = task_writer.drive() => why,
                 why = read_responses(read, &task_pending, &arrivals) => why,
+                () = aborted => "the connection was aborted".into(),
                 // "This node" in the message is the server.
                 why = tls::no_longer_accepted(certificate) => format!("this node is no longer accepted: {why}"),
             };

@@ -61,12 +61,13 @@ impl Link {
 
     /// A link like this one that accepts only this cluster. It takes over the connection, if that leads there.
     pub fn narrowed_to(&self, cluster: Uuid) -> Link {
-        let LinkState { own, address, expected, purpose, admission, connection, arrivals, .. } = &*self.state;
+        let LinkState { own, address, expected, purpose, admission, connection, arrivals, abort, .. } = &*self.state;
         let taken = connection.try_lock().ok().and_then(|mut open| open.take_if(|open| open.cluster == cluster));
         let own = Identity { cluster, ..own.clone() };
         let state = LinkState {
             connection: Arc::new(taken.into()),
             arrivals: arrivals.clone(),
+            abort: abort.clone(),
             ..LinkState::new(own, *address, *expected, *purpose, admission.clone())
         };
         Link { state: Arc::new(state) }
@@ -74,6 +75,11 @@ impl Link {
 
     pub fn address(&self) -> SocketAddr {
         self.state.address
+    }
+
+    /// Close the connection without writing the queued requests. Its calls fail, and the next call connects again.
+    pub fn abort(&self) {
+        self.state.abort.notify_waiters();
     }
 
     /// Wait until this link has delivered no overdue bytes of large responses for `time`. Returns at once on a link

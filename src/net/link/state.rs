@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use super::arrivals::Arrivals;
 use super::connection::Connection;
@@ -37,6 +37,8 @@ pub(super) struct LinkState {
     /// One permit for each byte of the requests in flight.
     pub(super) in_flight: Arc<Semaphore>,
     pub(super) arrivals: Arc<Arrivals>,
+    /// Ends the task of the connection.
+    pub(super) abort: Arc<Notify>,
 }
 
 /// Failed connection attempts.
@@ -72,6 +74,7 @@ impl LinkState {
             refused: Repeated::default(),
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)),
             arrivals: Arc::default(),
+            abort: Arc::default(),
         }
     }
 

@@ -53,3 +53,35 @@ async fn a_call_without_a_response_ends_while_other_calls_get_large_ones() {
         () = others => panic!("the call has not ended"),
     }
 }
+
+#[tokio::test]
+async fn an_aborted_link_for_entries_drops_what_the_kernel_has_not_sent() {
+    let (address, _server) = server().await;
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let link = Link::new(identity(Some(2), 1), proxy.local_addr().unwrap(), Some(1), Purpose::Append);
+    let forward_one_call = async || {
+        let mut call = std::pin::pin!(link.call(message(1, b"", ""), soon()));
+        let (accepted, _) = tokio::select! {
+            accepted = proxy.accept() => accepted.unwrap(),
+            result = &mut call => panic!("the call has made no new connection: {result:?}"),
+        };
+        let (mut from, mut to) = (accepted, TcpStream::connect(address).await.unwrap());
+        tokio::select! {
+            result = tokio::io::copy_bidirectional(&mut from, &mut to) => panic!("the connection has ended: {result:?}"),
+            result = call => result.unwrap(),
+        };
+        from
+    };
+
+    // Nobody reads this request, so most of it stays with the sender.
+    let mut stalled = forward_one_call().await;
+    let response = link.start(message(1, b"", vec![7; 4 << 20]), soon()).await.unwrap();
+    stalled.peek(&mut [0]).await.unwrap();
+    link.abort();
+    let error = response.await.unwrap_err();
+    assert!(matches!(error, NetError::Broken { .. }) && error.may_have_arrived(), "{error}");
+    let rest = tokio::io::copy(&mut stalled, &mut tokio::io::sink()).await;
+    assert_eq!(rest.map_err(|error| error.kind()), Err(std::io::ErrorKind::ConnectionReset));
+
+    forward_one_call().await;
+}

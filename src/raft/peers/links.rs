@@ -101,6 +101,12 @@ impl Peers {
         self.links.lock().retain(|(_, of_link), _| *of_link != purpose);
     }
 
+    /// Drop the entries that wait to be sent. openraft sends them again.
+    pub fn drop_unsent_entries(&self) {
+        let links = self.links.lock();
+        links.iter().filter(|((_, purpose), _)| *purpose == Purpose::Append).for_each(|(_, link)| link.abort());
+    }
+
     /// Returns the response's header and body.
     pub async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,

@@ -119,6 +119,8 @@ impl Watch<'_> {
         }
         self.observed = Observed::default();
         link_test::forget_connections(parts);
+        // Each entry that still trickles to a follower would keep it from voting.
+        parts.peers.drop_unsent_entries();
         let why = "it cannot exchange data with a majority: nodes are down, or links are cut, are very slow, or lose \
                    large packets (MTU)";
         // The test goes on, so that the end of an outage is not delayed.
