@@ -141,8 +141,8 @@ impl ClusterClient {
         }
     }
 
-    /// The node in use is tested too. If its first test has failed only because of a brief fault, it can become its own
-    /// substitute.
+    /// A remote node in use is tested too. If its first test has failed only because of a brief fault, it can become its
+    /// own substitute.
     async fn first_up_to_date(&self, until: Instant) -> Option<SocketAddr> {
         let test = |node| async move { (node, self.is_up_to_date(&Route::Remote(node), until).await) };
         let mut tests: FuturesUnordered<_> = self.candidates(until).await?.into_iter().map(test).collect();
@@ -157,7 +157,9 @@ impl ClusterClient {
     async fn candidates(&self, until: Instant) -> Option<Vec<SocketAddr>> {
         let Some(server) = self.inner.local_node.clone() else { return Some(self.inner.nodes.lock().all()) };
         let (roster, _) = self.try_at(&Route::Local(server), GetRoster {}, &Bytes::new(), until).await.ok()?;
-        Some(self.addresses(&roster, until).await.into_values().collect())
+        // A node refuses a connection from itself, with a warning.
+        let others = self.addresses(&roster, until).await.into_iter().filter(|(node, _)| Some(*node) != self.node());
+        Some(others.map(|(_, address)| address).collect())
     }
 
     /// A node answers a linearizable query only if it is in contact with a leader, and has applied what that leader has

@@ -19,3 +19,5 @@ printf 'read busy\r\n' >&8
 says CONTENTS head -n 1 <&8
 touch end
 wait $!
+# That client has not looked for a substitute at its own address.
+no_match 'which is this node' cluster/node-2.log
