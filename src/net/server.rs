@@ -38,6 +38,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+const DISCONNECTED: [ErrorKind; 3] = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
 const HANDSHAKES_MAX: usize = 512;
 /// The time limit of the oldest handshake while another connection waits to begin its own.
@@ -200,8 +201,8 @@ impl<H: Handler> Server<H> {
         };
         match outcome {
             Ok(Ok(accepted)) => self.serve(accepted, address).await,
-            // Usually a health probe.
-            Ok(Err(e)) if e.kind() == ErrorKind::UnexpectedEof => {
+            // A health probe, or a caller that has given up.
+            Ok(Err(e)) if DISCONNECTED.contains(&e.kind()) => {
                 tracing::debug!("{address} disconnected before the handshake");
             }
             Ok(Err(e)) => self.log_refusal(address, &e.to_string()),

@@ -72,7 +72,7 @@ pub fn dial_through(dialer: Rc<dyn Dialer>) {
 /// 3. The leader gets no TCP acknowledgements either. When the time is over, its kernel closes the connections, the
 ///    heartbeats end, and the followers begin an election.
 ///
-/// Entries count as heartbeats too, and a slow link may need minutes for those that the kernel holds. So they are
+/// Entries count as heartbeats too, and a slow link may need minutes for those that wait in the socket. So these are
 /// dropped when their connection is closed.
 pub(super) fn dial(address: SocketAddr, purpose: Purpose) -> BoxFuture<'static, Result<Wire>> {
     let unacknowledged_max = if purpose == Purpose::Control { CONTROL_UNACKNOWLEDGED_MAX } else { UNACKNOWLEDGED_MAX };

@@ -7,8 +7,8 @@
 //! `sim --seeds A..B` runs these seeds; `sim --bugs [NAME…]` checks that each deliberate bug, or these, are found;
 //! `sim --one SEED` runs one seed in this process, and with `KEELFS_SIM_TRACE` prints every event;
 //! `sim --liveness A..B` runs these seeds of the mode [`world::liveness`], counted from its first seed;
-//! `sim --full-node` and `sim --hung-disk` run only the scripts [`world::full_node`] and [`world::hung_disk`], with which
-//! `sim` begins.
+//! `sim --full-node`, `--hung-disk` and `--slow-link` run only the scripts [`world::full_node`], [`world::hung_disk`]
+//! and [`world::slow_link`], with which `sim` begins.
 //!
 //! Absent: scrubbing, and the kernel's side of the mounts. The chaos tests cover these.
 
@@ -87,6 +87,7 @@ fn main() -> ExitCode {
         }
         ["--full-node"] => play("a full node catches up with the witness", world::full_node::play),
         ["--hung-disk"] => play("a node rejoins after its disk has hung", world::hung_disk::play),
+        ["--slow-link"] => play("a leader gives way beside a slow link", world::slow_link::play),
         ["--bugs", names @ ..] => runner::bugs(names),
         ["--seeds", range] => runner::seeds(runner::range(range)),
         ["--liveness", range] => runner::seeds(world::liveness::seeds(runner::range(range))),

@@ -15,8 +15,8 @@ const SEEDS: Range<u64> = 1..11;
 const LIVENESS_SEEDS: Range<u64> = 1..11;
 /// Seeds that have found a bug, which it runs too. 234: a removed leader transferred its leadership while its leases
 /// lasted. 685: a new node got a snapshot whose members had all left. 414: beside a dead node, each try to remove a
-/// member took too long. 1000000417: entries trickled from a leader that had given way, and prevented an election.
-const REGRESSIONS: [u64; 4] = [234, 414, 685, 1_000_000_417];
+/// member took too long.
+const REGRESSIONS: [u64; 3] = [234, 414, 685];
 /// How much of an unexpected violation is printed.
 const OTHERS_CHARS: usize = 60;
 /// A bug is missed if this many seeds do not find it.
@@ -208,7 +208,7 @@ fn is_clean(seed: u64) -> bool {
 
 /// What `cargo test` runs.
 pub fn tests() -> ExitCode {
-    if !["--full-node", "--hung-disk"].into_iter().all(script_passes) {
+    if !["--full-node", "--hung-disk", "--slow-link"].into_iter().all(script_passes) {
         return ExitCode::FAILURE;
     }
     let given = std::env::var("KEELFS_SEEDS").ok().map(|text| range(&text));

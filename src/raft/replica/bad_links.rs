@@ -119,8 +119,6 @@ impl Watch<'_> {
         }
         self.observed = Observed::default();
         link_test::forget_connections(parts);
-        // Each entry that still trickles to a follower would keep it from voting.
-        parts.peers.drop_unsent_entries();
         let why = "it cannot exchange data with a majority: nodes are down, or links are cut, are very slow, or lose \
                    large packets (MTU)";
         // The test goes on, so that the end of an outage is not delayed.
@@ -210,6 +208,9 @@ impl Watch<'_> {
         let giving_way = &self.parts.giving_way;
         if giving_way.recent_term() != Some(self.leader) {
             tracing::warn!("this leader lets the other nodes elect another one, because {why}");
+            // Each entry that still trickles to a follower would keep it from voting. But if nobody takes over, the
+            // entries must get their time, so they are dropped only once.
+            self.parts.peers.drop_unsent_entries();
         }
         giving_way.record(self.leader);
         let end = async {

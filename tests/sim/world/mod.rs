@@ -9,6 +9,7 @@ pub mod full_node;
 pub mod hung_disk;
 pub mod liveness;
 mod script;
+pub mod slow_link;
 
 use crate::ballast;
 use crate::borrowers::Sleeper;

@@ -3,11 +3,12 @@
 
 use crate::common::{Cluster, PATIENCE};
 use keelfs_proxy::ClusterClient;
+use rustix::net::sockopt::set_socket_linger;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const SILENT: usize = 10_000;
 const IDLE_CLIENTS: usize = 4_000;
@@ -70,6 +71,11 @@ fn strangers_are_closed_and_cost_little_while_the_node_serves() {
     works("before");
     let before = resident_kib(&cluster, 1);
 
+    // A caller that resets its connection was not refused.
+    let probe = connect(node);
+    set_socket_linger(&probe, Some(Duration::ZERO)).expect("a reset at the close");
+    drop(probe);
+
     // A length of 4 GiB, random bytes, and one byte without a continuation.
     for lengths in [(u32::MAX, 0), (0, u32::MAX), (u32::MAX, u32::MAX)] {
         let mut stream = connect(node);
@@ -90,6 +96,7 @@ fn strangers_are_closed_and_cost_little_while_the_node_serves() {
     let log = fs::read_to_string(cluster.directory().join("node-1.log")).expect("a log");
     let refusals: Vec<&str> = log.lines().filter(|line| line.contains("refused a connection")).collect();
     assert!((1..20).contains(&refusals.len()), "{refusals:#?}");
+    assert!(!refusals.iter().any(|line| line.contains("reset")), "{refusals:#?}");
 
     // Ten thousand idle connections.
     let begun = Instant::now();
