@@ -11,7 +11,6 @@ use crate::network::Impairment;
 use crate::node;
 use keelfs_fs::{Command, Credentials, Ino};
 use keelfs_net::NodeId;
-use keelfs_proxy::{Failure, Proxy};
 use keelfs_raft::Timing;
 
 /// Has five data nodes, and no ballast.
@@ -31,9 +30,10 @@ impl World {
     fn elect_beside_trickling_entries(&mut self, ino: Ino) -> Check {
         let (old, [slow, down, cut @ ..]) = self.roles()?;
         let network = self.environment.network.clone();
-        network.impair(FAULT, old, slow, Impairment::Rate(2_000));
-        for _ in 0..250 {
-            self.call(|proxy| write(proxy, ino, 300))?;
+        network.impair(FAULT, old, slow, Impairment::Rate(5_000));
+        for _ in 0..800 {
+            self.begin_write(ino, 300);
+            self.wait(6)?;
         }
         self.stop(down, None);
         for follower in cut {
@@ -59,8 +59,7 @@ impl World {
             let process = node::of(&world.nodes, id).process();
             process.is_some_and(|process| process.log.bytes_since(before) >= BYTES.into())
         };
-        let writing = write(self.proxies[0].clone(), ino, BYTES);
-        self.client_machines[0].within(&self.environment.network, 0, || drop(tokio::spawn(writing)));
+        self.begin_write(ino, BYTES);
         self.until("the leader has the entry", |world| has_entry(world, leader))?;
 
         down.into_iter().for_each(|id| self.stop(id, None));
@@ -73,9 +72,12 @@ impl World {
         let leader = leader(&self.nodes).ok_or("void: no node leads")?;
         Ok((leader, [0, 1, 2, 3].map(|step| (leader + step) % 5 + 1)))
     }
-}
 
-async fn write(proxy: Proxy, ino: Ino, length: u32) -> Result<(), Failure> {
-    let command = Command::Write { ino, offset: 0, length };
-    proxy.submit(Credentials::default(), command, vec![7; length as usize].into(), soon()).await.map(drop)
+    fn begin_write(&self, ino: Ino, length: u32) {
+        let command = Command::Write { ino, offset: 0, length };
+        let body = vec![7; length as usize].into();
+        let proxy = self.proxies[0].clone();
+        let submit = async move { proxy.submit(Credentials::default(), command, body, soon()).await };
+        self.client_machines[0].within(&self.environment.network, 0, || drop(tokio::spawn(submit)));
+    }
 }
