@@ -26,9 +26,11 @@ fn fill(context: &mut Context, nodes: &[u64]) -> Episode {
     nodes.iter().try_for_each(|node| context.cluster.node(*node).disk.fill())?;
     let writer = context.nodes_but(nodes, 1)[0];
     let file = context.cluster.node(writer).mount.join("filler").display().to_string();
+    // A run with witnesses has deleted more than a segment, whose space a node may get back only now.
+    let mebibytes = if context.cluster.witnesses().is_empty() { 80 } else { 160 };
     let writing = std::thread::spawn({
         let file = file.clone();
-        move || write(&file, 80)
+        move || write(&file, mebibytes)
     });
     // A node can free dead data, and is then full only for a while.
     let mut full = BTreeSet::new();
