@@ -22,7 +22,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
+use tokio::time::sleep_until;
 
+/// Otherwise each of the calls that wait for a lock would cause its own probes. This is shorter than the time after which
+/// a call suspects an outage, so a call that begins during the outage gets its probe at once.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The capacity is remembered by inode, because it differs below a quota.
 const CAPACITIES_MAX: usize = 1024;
 /// The mark must last until the thread's lookup arrives, which may be only after the outage: the kernel may first ask
@@ -85,6 +89,7 @@ impl Outage {
                     break;
                 }
             }
+            sleep_until((suspected_at + PROBE_INTERVAL).into()).await;
             drop(probing);
         });
     }
