@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::sleep_until;
 
-/// Otherwise each of the calls that wait for a lock would cause its own probes. This is shorter than the time after which
-/// a call suspects an outage, so a call that begins during the outage gets its probe at once.
+/// The least time between two probes, so that many waiting calls share them. A call waits longer than this before it
+/// suspects an outage, so the limit does not delay the first probe of a new call.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The capacity is remembered by inode, because it differs below a quota.
 const CAPACITIES_MAX: usize = 1024;

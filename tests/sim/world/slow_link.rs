@@ -1,7 +1,8 @@
 //! A scripted run: a leader gives way while entries wait for a slow link. They must not prevent an election. But if no
 //! election is possible, they must arrive.
 //!
-//! Random faults rarely find the first, and never the second, which only delays the writes after an outage.
+//! Random faults rarely cause a prevented election. And they miss entries that never arrive, because that only delays
+//! the writes after an outage.
 
 use super::World;
 use crate::borrowers::soon;
@@ -63,11 +64,12 @@ impl World {
         self.until("the leader has the entry", |world| has_entry(world, leader))?;
 
         down.into_iter().for_each(|id| self.stop(id, None));
-        // The first try is dropped.
+        // The leader drops the entry when it first gives way, and must send it again.
         self.wait(20_000)?;
         self.until("the last follower has the entry", |world| has_entry(world, last))
     }
 
+    /// The leader, and its followers.
     fn roles(&self) -> Result<(NodeId, [NodeId; 4]), String> {
         let leader = leader(&self.nodes).ok_or("void: no node leads")?;
         Ok((leader, [0, 1, 2, 3].map(|step| (leader + step) % 5 + 1)))
