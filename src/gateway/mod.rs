@@ -100,6 +100,8 @@ async fn serve_at_most(connections: usize, proxy: Proxy, port: Port, stop: Cance
             warnings.warn("full", format_args!("refused a cs733 client: {connections} are connected already"));
             refuse(socket).await;
         }
+        // Otherwise a burst is accepted faster than its tasks start, and heartbeats wait behind thousands of them.
+        tokio::task::yield_now().await;
     }
     drop(listener);
     clients.end(DRAIN).await;
@@ -130,15 +132,50 @@ mod tests {
         line
     }
 
+    /// The proxy of a cluster that refuses connections for as long as the socket exists.
+    fn unreachable_cluster() -> (Proxy, TcpSocket) {
+        let reserved = TcpSocket::new_v4().unwrap();
+        reserved.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        let client = ClusterClient::new(vec![reserved.local_addr().unwrap()], uuid::Uuid::nil()).unwrap();
+        (client.proxy("test"), reserved)
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_clients_does_not_pile_up_tasks() {
+        let listener = keelfs_net::listen(SocketAddr::from(([127, 0, 0, 1], 0)), false).await.unwrap();
+        let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
+        // These clients have gone already, so their tasks end as soon as they have run.
+        for _ in 0..120 {
+            std::net::TcpStream::connect(address).unwrap();
+        }
+        let (proxy, _reserved) = unreachable_cluster();
+        let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+        let before = tasks();
+        let served = tokio::spawn(serve(proxy, Port { listener, users: Users::All }, stop.clone()));
+        let mut last = BufReader::new(TcpStream::connect(address).await.unwrap());
+        let mut most = before;
+        let count = async {
+            loop {
+                most = most.max(tasks());
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            response = request(&mut last) => assert_eq!(response, "ERR_CMD_ERR\r\n"),
+            () = count => {}
+        }
+        assert!(most - before < 10, "{} tasks at once", most - before);
+        stop.cancel();
+        served.await.unwrap();
+    }
+
     #[tokio::test]
     async fn a_client_above_the_limit_is_refused_until_another_disconnects_or_is_idle_for_long() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
-        let reserved = TcpSocket::new_v4().unwrap();
-        reserved.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-        let unreachable = ClusterClient::new(vec![reserved.local_addr().unwrap()], uuid::Uuid::nil()).unwrap();
+        let (proxy, _reserved) = unreachable_cluster();
         let port = Port { listener, users: Users::Own };
-        let served = tokio::spawn(serve_at_most(3, unreachable.proxy("test"), port, stop.clone()));
+        let served = tokio::spawn(serve_at_most(3, proxy, port, stop.clone()));
         let connect = async || BufReader::new(TcpStream::connect(address).await.unwrap());
         let mut clients = Vec::new();
         for _ in 0..3 {
