@@ -314,7 +314,7 @@ interrupt() {
 interrupt_without_terminal() {
     begin_on "$@"
     await "the command on $1 waits" has_said "$1" 'waiting for the turn.*node 3 '
-    await "status shows the wait" prints "\\($1\\) waits for its turn" web keelfs status
+    await "status shows the wait" prints "\\($1\\) waits for its turn" "$1" keelfs status
     kill "${logins[$1]}"
     wait "${logins[$1]}" || true
     await "the command on $1 has ended" is_idle "$1"
@@ -460,7 +460,8 @@ go_back() {
             cmp --quiet earlier/usr/bin/keelfs || violation "the node of $machine does not run the earlier release"
     done
     list_contents | cmp --quiet contents || violation "the files differ after the way back"
-    on keel1 keelfs check --data >>installation || violation "the replicas differ after the way back"
+    # The earlier program is not optimized, and may need more time than `on` allows.
+    at_once 'keelfs check --data' keel1
     check_majority
 }
 
