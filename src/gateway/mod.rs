@@ -100,7 +100,8 @@ async fn serve_at_most(connections: usize, proxy: Proxy, port: Port, stop: Cance
             warnings.warn("full", format_args!("refused a cs733 client: {connections} are connected already"));
             refuse(socket).await;
         }
-        // Otherwise a burst is accepted faster than its tasks start, and heartbeats wait behind thousands of them.
+        // Let the new task start. Otherwise a burst of clients queues thousands of tasks, and heartbeats wait behind
+        // them.
         tokio::task::yield_now().await;
     }
     drop(listener);

@@ -460,8 +460,7 @@ go_back() {
             cmp --quiet earlier/usr/bin/keelfs || violation "the node of $machine does not run the earlier release"
     done
     list_contents | cmp --quiet contents || violation "the files differ after the way back"
-    # The earlier program is not optimized, and may need more time than `on` allows.
-    at_once 'keelfs check --data' keel1
+    on keel1 keelfs check --data >>installation || violation "keelfs check --data has exited with $? after the way back"
     check_majority
 }
 
