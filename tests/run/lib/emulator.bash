@@ -6,6 +6,8 @@
 
 # shellcheck source=scripts/lib/cross.bash
 source "$root/scripts/lib/cross.bash"
+# shellcheck source=scripts/lib/unpack.bash
+source "$root/scripts/lib/unpack.bash"
 
 # shellcheck disable=SC2034 # used by the scripts that source this
 arm_kernel=linux-image-6.12-arm64-16k
