@@ -46,6 +46,9 @@ use tokio_util::sync::CancellationToken;
 const DRAIN: Duration = Duration::from_secs(5);
 /// A failed accept usually means that no file descriptor is left. The pause avoids a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// After this many clients, the listener lets their tasks start. Without a limit, a burst queues thousands of tasks, and
+/// heartbeats wait behind them. With much less, new clients wait for seconds while the others keep the node busy.
+const ACCEPT_BATCH: usize = 32;
 
 /// For fuzzing: parse the bytes of a client, which arrive in these pieces, and count the requests and errors.
 #[doc(hidden)]
@@ -81,6 +84,7 @@ async fn serve_at_most(connections: usize, proxy: Proxy, port: Port, stop: Cance
     };
     let mut clients = Clients::at_most(connections);
     let warnings = &common.warnings;
+    let mut batch_size = 0;
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
         let (socket, address) = match accepted {
             Ok(accepted) => accepted,
@@ -100,9 +104,11 @@ async fn serve_at_most(connections: usize, proxy: Proxy, port: Port, stop: Cance
             warnings.warn("full", format_args!("refused a cs733 client: {connections} are connected already"));
             refuse(socket).await;
         }
-        // Let the new task start. Otherwise a burst of clients queues thousands of tasks, and heartbeats wait behind
-        // them.
-        tokio::task::yield_now().await;
+
+        batch_size = (batch_size + 1) % ACCEPT_BATCH;
+        if batch_size == 0 {
+            tokio::task::yield_now().await;
+        }
     }
     drop(listener);
     clients.end(DRAIN).await;
@@ -142,30 +148,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_burst_of_clients_does_not_pile_up_tasks() {
+    async fn a_burst_of_clients_is_accepted_in_batches() {
         let listener = keelfs_net::listen(SocketAddr::from(([127, 0, 0, 1], 0)), false).await.unwrap();
         let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
-        // These clients have gone already, so their tasks end as soon as they have run.
-        for _ in 0..120 {
-            std::net::TcpStream::connect(address).unwrap();
-        }
+        let clients: Vec<_> = (0..120).map(|_| std::net::TcpStream::connect(address).unwrap()).collect();
         let (proxy, _reserved) = unreachable_cluster();
-        let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
-        let before = tasks();
         let served = tokio::spawn(serve(proxy, Port { listener, users: Users::All }, stop.clone()));
-        let mut last = BufReader::new(TcpStream::connect(address).await.unwrap());
-        let mut most = before;
-        let count = async {
-            loop {
-                most = most.max(tasks());
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::select! {
-            response = request(&mut last) => assert_eq!(response, "ERR_CMD_ERR\r\n"),
-            () = count => {}
+        let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+
+        let all_tasks = tasks() + clients.len();
+        let mut largest_batch = 0;
+        while tasks() < all_tasks {
+            let before = tasks();
+            tokio::task::yield_now().await;
+            largest_batch = largest_batch.max(tasks() - before);
         }
-        assert!(most - before < 10, "{} tasks at once", most - before);
+        assert_eq!(largest_batch, ACCEPT_BATCH);
         stop.cancel();
         served.await.unwrap();
     }
