@@ -24,7 +24,8 @@ use process::{Finished, run};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
@@ -32,8 +33,8 @@ use tempfile::TempDir;
 
 /// The time limit of each command and each wait. It only catches hangs, so a busy machine must never reach it.
 pub const PATIENCE: Duration = Duration::from_secs(300);
-/// The same for a whole script or test. Then the nodes are killed, so that a system call that hangs in a mount returns.
-/// `KEELFS_TEST_SECONDS` changes that time.
+/// The same for a whole script or test. Then the nodes and the mounts are killed, so that a system call that hangs in a
+/// mount returns. `KEELFS_TEST_SECONDS` changes that time.
 pub const TEST_LIMIT: Duration = PATIENCE.saturating_mul(4);
 
 /// A running cluster. Dropping it destroys it and checks that nothing is left.
@@ -68,7 +69,7 @@ impl Cluster {
         let root = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
         let mounts = mounted.map(|node| (node, root.path().join(format!("mnt{node}")))).collect();
         let base = free_ports();
-        let watchdog = watchdog(root.path().join("cluster"));
+        let watchdog = watchdog(root.path().into());
         let cluster = Cluster { root, mounts, cs733_base: base + 20, _watchdog: watchdog };
         let mut arguments: Vec<OsString> = words(&["start", "--nodes", &nodes.to_string()]);
         arguments.extend(words(&["--base-port", &base.to_string(), "--cs733-base-port", &(base + 20).to_string()]));
@@ -412,13 +413,16 @@ fn numbers(numbers: &[u64]) -> impl Iterator<Item = OsString> {
     numbers.iter().map(|number| number.to_string().into())
 }
 
-fn watchdog(directory: PathBuf) -> Sender<()> {
+fn watchdog(root: PathBuf) -> Sender<()> {
     let (call_off, called_off) = channel::<()>();
     std::thread::spawn(move || {
         let limit = Duration::from_secs(rounds("KEELFS_TEST_SECONDS", TEST_LIMIT.as_secs() as usize) as u64);
         if called_off.recv_timeout(limit) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
-            println!("the test has run for {limit:?}; killing its nodes");
-            cluster_command(&directory, words(&["kill", "all"]));
+            println!("the test has run for {limit:?}; killing its nodes and mounts");
+            for mount in mount_processes(|path| path.starts_with(&root)) {
+                let _ = rustix::process::kill_process(mount, Signal::KILL);
+            }
+            cluster_command(&root.join("cluster"), words(&["kill", "all"]));
         }
     });
     call_off
@@ -426,15 +430,19 @@ fn watchdog(directory: PathBuf) -> Sender<()> {
 
 /// The process that serves the mount at this path.
 pub fn mount_process(path: &Path) -> Option<rustix::process::Pid> {
-    let path = path.as_os_str().as_encoded_bytes();
-    let serves = |pid: &i32| {
+    mount_processes(|argument| argument.as_os_str() == path).next()
+}
+
+/// The processes of `keelfs mount` that have such an argument.
+fn mount_processes(is_wanted: impl Fn(&Path) -> bool) -> impl Iterator<Item = rustix::process::Pid> {
+    let serves = move |pid: &i32| {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
-        words.get(1) == Some(&&b"mount"[..]) && words.contains(&path)
+        let mut arguments = line.split(|byte| *byte == 0).skip(1).map(OsStr::from_bytes);
+        arguments.next() == Some("mount".as_ref()) && arguments.map(Path::new).any(&is_wanted)
     };
     let names = std::fs::read_dir("/proc").expect("/proc").flatten();
-    let mut pids = names.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    rustix::process::Pid::from_raw(pids.find(serves)?)
+    let pids = names.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter(serves).filter_map(rustix::process::Pid::from_raw)
 }
 
 pub fn is_mounted(path: &Path) -> bool {
