@@ -47,8 +47,8 @@ const DRAIN: Duration = Duration::from_secs(5);
 /// A failed accept usually means that no file descriptor is left. The pause avoids a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// After this many clients, the listener lets their tasks start. Without a limit, a burst queues thousands of tasks, and
-/// heartbeats wait behind them. With much less, new clients wait for seconds while the others keep the node busy.
-const ACCEPT_BATCH: usize = 32;
+/// heartbeats wait behind them. With a limit of one, new clients wait for seconds while others keep the node busy.
+const ACCEPT_BATCH: usize = 8;
 
 /// For fuzzing: parse the bytes of a client, which arrive in these pieces, and count the requests and errors.
 #[doc(hidden)]
@@ -148,6 +148,35 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_burst_of_clients_does_not_pile_up_tasks() {
+        let listener = keelfs_net::listen(SocketAddr::from(([127, 0, 0, 1], 0)), false).await.unwrap();
+        let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
+        // These clients have gone already, so their tasks end as soon as they have run.
+        for _ in 0..120 {
+            std::net::TcpStream::connect(address).unwrap();
+        }
+        let (proxy, _reserved) = unreachable_cluster();
+        let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+        let before = tasks();
+        let served = tokio::spawn(serve(proxy, Port { listener, users: Users::All }, stop.clone()));
+        let mut last = BufReader::new(TcpStream::connect(address).await.unwrap());
+        let mut most = before;
+        let count = async {
+            loop {
+                most = most.max(tasks());
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            response = request(&mut last) => assert_eq!(response, "ERR_CMD_ERR\r\n"),
+            () = count => {}
+        }
+        assert!(most - before < 10, "{} tasks at once", most - before);
+        stop.cancel();
+        served.await.unwrap();
+    }
+
+    #[tokio::test]
     async fn a_burst_of_clients_is_accepted_in_batches() {
         let listener = keelfs_net::listen(SocketAddr::from(([127, 0, 0, 1], 0)), false).await.unwrap();
         let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
@@ -156,14 +185,13 @@ mod tests {
         let served = tokio::spawn(serve(proxy, Port { listener, users: Users::All }, stop.clone()));
         let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
 
-        let all_tasks = tasks() + clients.len();
         let mut largest_batch = 0;
-        while tasks() < all_tasks {
+        for _ in &clients {
             let before = tasks();
             tokio::task::yield_now().await;
-            largest_batch = largest_batch.max(tasks() - before);
+            largest_batch = largest_batch.max(tasks().saturating_sub(before));
         }
-        assert_eq!(largest_batch, ACCEPT_BATCH);
+        assert_eq!(largest_batch, 8);
         stop.cancel();
         served.await.unwrap();
     }

@@ -433,7 +433,7 @@ pub fn mount_process(path: &Path) -> Option<rustix::process::Pid> {
     mount_processes(|argument| argument.as_os_str() == path).next()
 }
 
-/// The processes of `keelfs mount` that have such an argument.
+/// The processes of `keelfs mount` that have an argument for which `is_wanted` is true.
 fn mount_processes(is_wanted: impl Fn(&Path) -> bool) -> impl Iterator<Item = rustix::process::Pid> {
     let serves = move |pid: &i32| {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
