@@ -123,11 +123,18 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(60);
 
-    fn spin_until(is_done: impl Fn() -> bool) {
+    fn spin_for<T>(attempt: impl Fn() -> Option<T>) -> T {
         let end = Instant::now() + PATIENCE;
-        while !is_done() {
+        loop {
+            if let Some(result) = attempt() {
+                return result;
+            }
             assert!(Instant::now() < end, "the thread makes no progress");
         }
+    }
+
+    fn spin_until(is_done: impl Fn() -> bool) {
+        spin_for(|| is_done().then_some(()));
     }
 
     #[test]
@@ -143,9 +150,9 @@ mod tests {
     fn a_process_that_computes_is_not_stalled() {
         let mut child = Command::new("sh").args(["-c", "ulimit -t 60; while :; do :; done"]).spawn().unwrap();
         let pid = child.id();
-        // By then it has started, and never sleeps again.
+        // By then it has started, and sleeps only while the kernel migrates its pages.
         spin_until(|| user_time(pid).unwrap() > Duration::from_millis(20));
-        let awake = Awake::of(pid).unwrap();
+        let awake = spin_for(|| Awake::of(pid));
         spin_until(|| !awake.may_be_stalled());
         let is_running = child.try_wait().unwrap().is_none();
         child.kill().and_then(|()| child.wait()).unwrap();

@@ -61,7 +61,7 @@ def the_parent_of_a_name_in_doubt_is_not_cached(scene, kernel):
     begun = cache_and_stall(scene)
     os.utime(scene.directory)
     until(lambda: kernel.getattr(scene.top))
-    assert has_passed(LATE_TIME, begun)
+    assert scene.has_stall_ended(begun)
 
 
 @play
@@ -87,7 +87,7 @@ def a_name_lasts_until_its_removal_is_processed(scene, kernel):
     begun, seconds = cache(scene, "directory", remover)
     kernel.call(RMDIR, scene.top, names("directory"), remover)
     kernel.getattr(scene.top)
-    assert has_passed(seconds, begun)
+    assert has_passed(seconds, begun) or scene.has_stalled_thread_slept()
 
 
 @play

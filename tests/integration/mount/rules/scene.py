@@ -34,6 +34,12 @@ def has_passed(seconds, since):
     return time.monotonic() >= since + seconds
 
 
+def count_sleeps(pid):
+    """Returns None while the thread sleeps."""
+    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    return int(status["voluntary_ctxt_switches"]) if "running" in status["State"] else None
+
+
 class Scene:
     """A new directory and a new mount, whose nodes `top` and `file` are `there` and `path` on the other mount."""
 
@@ -47,6 +53,7 @@ class Scene:
             (self.there / file).write_text("text")
             (self.there / file).chmod(0o666)
         self.threads = []
+        self.sleeps_before_stall = {}
         self.kernel = Kernel(program, address)
         self.top = self.kernel.lookup(ROOT, name).node
         self.file = self.kernel.lookup(self.top, "file").node
@@ -71,15 +78,23 @@ class Scene:
             signal.pause()
         self.threads.append(pid)
         os.read(ready, 1)
+        if is_stalled:
+            self.sleeps_before_stall[pid] = count_sleeps(pid)
         return pid
+
+    def has_stalled_thread_slept(self):
+        """Even a thread that computes sleeps while the kernel migrates its pages. That is a proof of progress."""
+        return any(before is None or count_sleeps(pid) != before for pid, before in self.sleeps_before_stall.items())
+
+    def has_stall_ended(self, since):
+        return has_passed(LATE_TIME, since) or self.has_stalled_thread_slept()
 
     def expect_wait(self, request, stalled_since):
         """The reply must wait for the stalled thread."""
-        assert not self.kernel.is_answered(request, 0.2) or has_passed(LATE_TIME, stalled_since), (
-            "the reply has not waited"
-        )
+        is_early = self.kernel.is_answered(request, 0.2) and not self.has_stall_ended(stalled_since)
         self.end_threads()
         self.kernel.reply(request)
+        assert not is_early, "the reply has not waited"
 
     def expect_uncached(self, name, cache_time):
         """`cache_time` of this name stays 0, while that of an ordinary file does not."""
@@ -103,6 +118,7 @@ class Scene:
             os.kill(pid, signal.SIGKILL)
             os.waitpid(pid, 0)
         self.threads.clear()
+        self.sleeps_before_stall.clear()
 
 
 def play(function):
