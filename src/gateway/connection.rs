@@ -95,7 +95,10 @@ impl Connection {
         if let Err(why) = self.common.users.check(self.socket.local_addr()?, self.socket.peer_addr()?) {
             // A client that reads no response learns of this only from the log.
             self.common.warnings.warn("user", format_args!("refused a cs733 client: {why}"));
-            Response::AccessDenied.append_to(&mut self.out);
+            // The check itself can fail, for example without a free file descriptor.
+            let is_denied = why.kind() == io::ErrorKind::PermissionDenied;
+            let response = if is_denied { Response::AccessDenied } else { Response::Internal };
+            response.append_to(&mut self.out);
             // Boxed for the same reason as below.
             Box::pin(self.close()).await?;
             return Err(why);

@@ -14,6 +14,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use keelfs_base::limits::{MONITOR_CONNECTIONS_MAX, MONITOR_HEADER_BYTES_MAX, within_open_files};
 use keelfs_net::Users;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -94,7 +95,11 @@ impl Server {
         let check = |stream: &TcpStream| users.check(stream.local_addr()?, stream.peer_addr()?);
         let routes_of = |stream: &TcpStream| match check(stream) {
             Ok(()) => all.clone(),
-            Err(why) => metrics.clone().fallback((StatusCode::FORBIDDEN, format!("{why}\n"))),
+            Err(why) => {
+                let is_denied = why.kind() == ErrorKind::PermissionDenied;
+                let status = if is_denied { StatusCode::FORBIDDEN } else { StatusCode::SERVICE_UNAVAILABLE };
+                metrics.clone().fallback((status, format!("{why}\n")))
+            }
         };
         self.serve_each(routes_of, stop).await;
     }

@@ -24,6 +24,18 @@ start_own() {
     soon keelfs write /note /dev/null --node "$NODE2"
 }
 
+# with_last_descriptor COMMAND…: meanwhile, the node can accept a connection, but open nothing else.
+with_last_descriptor() {
+    local free=0 ended=0
+    while [ -L "/proc/$node/fd/$free" ]; do
+        free=$((free + 1))
+    done
+    as_user 1000 prlimit --pid "$node" --nofile=$((free + 1)):
+    "$@" || ended=$?
+    as_user 1000 prlimit --pid "$node" --nofile="$(ulimit -Hn):"
+    return $ended
+}
+
 chmod 755 .
 cp "$(readlink -f bin/keelfs)" bin/for-users
 
@@ -46,13 +58,18 @@ start_own
 for user in 0 1000; do
     is note as_user $user bin/for-users ls / --node "$NODE2"
     says CONTENTS send $user "$NODE3" 'read note\r\n'
-    says 200 get $user /download/note
+    says '200 OK' get $user /download/note
 done
 refused 'only root and user 1000' as_user 1001 bin/for-users ls / --node "$NODE2"
 says ERR_ACCESS_DENIED send 1001 "$NODE3" 'delete note\r\n'
-says 403 get 1001 /download/note
-says 200 get 1001 /metrics
+says '403 Forbidden' get 1001 /download/note
+says '200 OK' get 1001 /metrics
 is note keelfs ls / --node "$NODE2"
+
+# A node that cannot find the user denies nobody for good. An earlier connection may free a second descriptor.
+soon says ERR_INTERNAL with_last_descriptor send 0 "$NODE3" 'read note\r\n'
+soon says '503 Service Unavailable' with_last_descriptor get 0 /download/note
+says CONTENTS send 0 "$NODE3" 'read note\r\n'
 
 # The operator can trust everybody.
 kill "$node"
@@ -60,7 +77,7 @@ wait "$node"
 start_own --insecure-no-tls
 is note as_user 1001 bin/for-users ls / --node "$NODE2"
 says CONTENTS send 1001 "$NODE3" 'read note\r\n'
-says 200 get 1001 /download/note
+says '200 OK' get 1001 /download/note
 kill "$node"
 wait "$node"
 
