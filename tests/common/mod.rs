@@ -433,12 +433,13 @@ pub fn mount_process(path: &Path) -> Option<rustix::process::Pid> {
     mount_processes(|argument| argument.as_os_str() == path).next()
 }
 
-/// The processes of `keelfs mount` that have an argument for which `is_wanted` is true.
+/// The processes of `keelfs mount` that have an argument for which, as an absolute path, `is_wanted` is true.
 fn mount_processes(is_wanted: impl Fn(&Path) -> bool) -> impl Iterator<Item = rustix::process::Pid> {
     let serves = move |pid: &i32| {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let mut arguments = line.split(|byte| *byte == 0).skip(1).map(OsStr::from_bytes);
-        arguments.next() == Some("mount".as_ref()) && arguments.map(Path::new).any(&is_wanted)
+        let directory = std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
+        arguments.next() == Some("mount".as_ref()) && arguments.any(|argument| is_wanted(&directory.join(argument)))
     };
     let names = std::fs::read_dir("/proc").expect("/proc").flatten();
     let pids = names.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
