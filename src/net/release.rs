@@ -9,7 +9,7 @@ pub struct Release([u16; 3]);
 
 impl Release {
     /// The last release before this one. A cluster is upgraded under use only from there.
-    pub(crate) const OLDEST_PEER: Release = Release([0, 11, 0]);
+    pub(crate) const OLDEST_PEER: Release = Release([0, 12, 0]);
 
     pub(crate) fn own() -> Option<Release> {
         Release::parse(env!("CARGO_PKG_VERSION"))

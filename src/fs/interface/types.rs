@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 /// The newest format that this build supports. A *format* is a version of the state: it determines what a Raft snapshot
 /// contains, and the rules by which entries are applied.
-pub const FORMAT: u32 = 18;
+pub const FORMAT: u32 = 19;
 /// The oldest format in which a cluster serves clients. Every release that may be a peer reads it.
-pub const FORMAT_FLOOR: u32 = 17;
+pub const FORMAT_FLOOR: u32 = 18;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 
