@@ -58,7 +58,7 @@ async fn restart(cluster: &Cluster, client: &Client, path: &str, bytes: u64) -> 
 async fn main() -> Result<()> {
     let cluster = Cluster(tempfile::tempdir()?);
     cluster.shell(&format!(
-        "$keelfs cluster start --nodes 3 --base-port 7900 --cs733-base-port 8900
+        "$keelfs cluster start --nodes 3 --base-port 7900 --cs733-base-port 8900 -o snapshots=root
          mkdir files; for n in $(seq {SIDE}); do echo $n >files/$n; done; tar -cf files.tar -C files .
          seq {SIDE} | xargs -P 2 -I N $keelfs restore files.tar /N"
     ))?;

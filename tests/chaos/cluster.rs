@@ -220,8 +220,9 @@ impl Cluster {
         let notify = if id == 2 { ",notify" } else { "" };
         // No fault lasts so long, so no change may be lost.
         let behind = if self.setup.write_behind { ",write-behind=2min" } else { "" };
+        let timeout = self.setup.timeout_s;
         let options =
-            format!("soft,nosharecache,timeout={}s,consistency={consistency}{notify}{behind}", self.setup.timeout_s);
+            format!("soft,nosharecache,snapshots=root,timeout={timeout}s,consistency={consistency}{notify}{behind}");
         let words = ["mount".into(), nodes.join(","), path.display().to_string(), "-o".into(), options];
         self.node_mut(id).mounting = Some(self.spawn(id, "mount", &words, false)?);
         // Another process checks the mount, because the check hangs if the mount does.

@@ -81,8 +81,8 @@ impl Cluster {
         if cluster.mounts.is_empty() {
             arguments.push("--no-mount".into());
         } else {
-            // Each mount of a test stands for a machine.
-            arguments.extend(words(&["-o", "nosharecache"]));
+            // Each mount of a test stands for a machine, and many tests look into snapshots.
+            arguments.extend(words(&["-o", "nosharecache,snapshots=root"]));
         }
         arguments.extend(mount_options().iter().flat_map(|options| words(&["-o", options])));
         arguments.extend(words(more));

@@ -18,7 +18,7 @@ Mount options for access:
   allow_dev              Let programs open device nodes (root only)
   allow_suid             Honour set-user-ID bits and file capabilities (root only)
   noallow_other          Only the user who mounts can use the mount
-  snapshots=WHO          Who can enter .snapshots: root (default), owner, all or off
+  snapshots=WHO          Who can enter .snapshots: off (default), root, owner or all
   ro_attributes          Make the extended attributes of keelfs read-only
   context=LABEL          SELinux label of all files (root only)
   fscontext=LABEL        SELinux label of the file system (root only)

@@ -9,7 +9,8 @@ use std::time::Duration;
 #[derive(Debug, clap::Subcommand)]
 pub enum SnapshotCommand {
     /// Take a snapshot of the whole tree; prints its log entry
-    #[command(after_help = "On a mount, each directory then has its old content in .snapshots/NAME.\n\n\
+    #[command(after_help = "`keelfs ls` and `keelfs read` show the old content with --snapshot NAME. With the mount \
+        option snapshots=root, each directory also has it in .snapshots/NAME.\n\n\
         Example:\n  keelfs snapshot create before-upgrade")]
     Create(SnapshotArgs),
     /// List the snapshots, and what each keeps on disk and in memory

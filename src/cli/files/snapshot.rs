@@ -76,7 +76,7 @@ async fn check_restore_paths(
 ) -> ExitResult {
     Box::pin(resolve::check_link(remote, &args.path, path)).await?;
     if let Some(to) = &args.to {
-        let advice = "copy from the directory .snapshots with cp(1)";
+        let advice = "use `keelfs read` or `keelfs backup` with --snapshot";
         Box::pin(resolve::check_target(remote, &args.path, path, to, advice)).await?;
     }
     if !args.dry_run {

@@ -148,8 +148,8 @@ impl Machine {
     fn inherit_options(&mut self, invitation: &Invitation) {
         if !self.options.iter().any(|option| option == "defaults") {
             let mut offered = keelfs_fuse::split(&invitation.options);
-            // These show deleted files to other users. Each machine must choose that for itself.
-            offered.retain(|option| option.strip_prefix("snapshots=").is_none_or(|who| matches!(who, "root" | "off")));
+            // A web server would send deleted files from `.snapshots`, so each machine must choose that for itself.
+            offered.retain(|option| !option.starts_with("snapshots="));
             self.inherited_options = self.add_options(&offered);
         }
     }

@@ -5,7 +5,8 @@ use super::report::{NodeReport, newest};
 use keelfs_fs::{FORMAT, FORMAT_FLOOR};
 
 /// What each format above the floor has brought, in order.
-const FEATURES: [&str; (FORMAT - FORMAT_FLOOR) as usize] = ["the current rules of expiry, and expiring files in snapshots"];
+const FEATURES: [&str; (FORMAT - FORMAT_FLOOR) as usize] =
+    ["the current rules of expiry, and expiring files in snapshots"];
 
 /// The highest format that any node has applied.
 pub fn format(reports: &[NodeReport]) -> Option<u32> {

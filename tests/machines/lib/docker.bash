@@ -117,20 +117,12 @@ add_listed_service() {
     done
 }
 
-# sees_snapshots MACHINE USER
-sees_snapshots() {
-    on "$1" docker run --rm --user "$2" --mount type=bind,src=/srv/shared/app,dst=/data app bash -c 'test -d /data/.snapshots'
-}
-
 check_container_options() {
     local machine
     on keel1 keelfs snapshot create first >>installation
     for machine in "${machines[@]}"; do
         on "$machine" grep -q ' /srv/shared .*max_read=2147483647' /proc/mounts || violation "$machine does not write behind"
-        on "$machine" test -d /srv/shared/app/.snapshots || violation "root on $machine finds no snapshots"
-        if sees_snapshots "$machine" 0 || sees_snapshots "$machine" 1000; then
-            violation "a container finds the snapshots of its volume on $machine"
-        fi
+        on "$machine" test ! -e /srv/shared/app/.snapshots || violation "the volumes of $machine show their snapshots"
     done
 }
 

@@ -441,8 +441,13 @@ use_cluster() {
 } >>installation
 
 list_contents() {
-    ssh web 'cd /srv/shared && tar --create --sort=name --xattrs used-* .snapshots/used-*/used-* --pax-option delete=atime,delete=ctime' |
-        md5sum
+    local name
+    {
+        ssh web 'cd /srv/shared && tar --create --sort=name --xattrs used-* --pax-option delete=atime,delete=ctime'
+        for name in $(ssh web 'cd /srv/shared && echo used-*'); do
+            ssh web "keelfs ls /$name --snapshot $name && keelfs read /$name/db --snapshot $name"
+        done
+    } | md5sum
 }
 
 go_back() {

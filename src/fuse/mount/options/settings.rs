@@ -62,11 +62,12 @@ pub struct MountOptions {
 /// Who may enter `.snapshots`: the mount option `snapshots`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotAccess {
+    /// The name does not exist. This is the default, because a web server would send deleted files from `.snapshots`.
     Off,
     /// Root, and the owner of the directory.
     Owner,
     All,
-    /// Only the machine's administrator, and the owner of a private mount. For others, the name does not exist.
+    /// Only the machine's administrator, and the owner of a private mount.
     Root,
 }
 
@@ -104,7 +105,7 @@ impl Default for MountOptions {
             notify: false,
             write_behind: None,
             read_only_attributes: false,
-            snapshots: SnapshotAccess::Root,
+            snapshots: SnapshotAccess::Off,
             write_bytes_max: BODY_BYTES_MAX as u32,
             retry: Retry::default(),
             metrics: None,
@@ -129,7 +130,7 @@ impl MountOptions {
             (self.freshness == Freshness::Confirmed, "consistency=quorum"),
             (self.snapshots == SnapshotAccess::Owner, "snapshots=owner"),
             (self.snapshots == SnapshotAccess::All, "snapshots=all"),
-            (self.snapshots == SnapshotAccess::Off, "snapshots=off"),
+            (self.snapshots == SnapshotAccess::Root, "snapshots=root"),
             (self.pages, "pages"),
             (self.notify, "notify"),
             (self.read_only_attributes, "ro_attributes"),

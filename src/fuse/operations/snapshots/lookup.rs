@@ -15,29 +15,27 @@ use std::collections::HashSet;
 impl Call {
     /// Look up `.snapshots` in a live directory that has no real entry of that name.
     pub async fn lookup_snapshots_directory(&self, directory: Ino) -> Result<Entry, Errno> {
-        if !self.may_see_snapshots() || self.snapshots(directory).await?.is_empty() {
+        // The replay process sees only real entries.
+        let is_off = self.mounted.options.snapshots == SnapshotAccess::Off || self.mounted.replay.is_replay(self.tid);
+        if is_off || self.snapshots(directory).await?.is_empty() || self.is_creating_snapshots_entry().await {
             return Err(Errno::ENOENT);
+        }
+        // Not `ENOENT`: a backup program such as restic skips a missing path, and reports success.
+        if !self.may_see_snapshots() {
+            return Err(Errno::EACCES);
         }
         let live = self.cluster_attributes(directory).await?;
-        let is_in_the_way = self.is_snapshots_entry_in_the_way(&live);
-        let is_being_created = self.is_creating_snapshots_entry().await;
-        if is_in_the_way || is_being_created {
-            return Err(Errno::ENOENT);
-        }
         self.alias_entry(Alias::of_snapshots_directory(directory), self.as_snapshots_directory(live)).await
     }
 
+    /// The kernel checks the mode of `.snapshots` too. But for `snapshots=root`, user 0 is not enough: many containers
+    /// run their web server as that user.
     fn may_see_snapshots(&self) -> bool {
-        let is_allowed = match self.mounted.options.snapshots {
-            SnapshotAccess::Off => false,
-            // User 0 is not enough: many containers run their web server as that user.
-            SnapshotAccess::Root => {
-                self.private_owner().is_some() || rights::is_administrator(self.tid, self.credentials)
-            }
-            SnapshotAccess::Owner | SnapshotAccess::All => true,
-        };
-        // The replay process sees only real entries.
-        is_allowed && !self.mounted.replay.is_replay(self.tid)
+        if self.mounted.options.snapshots != SnapshotAccess::Root || self.private_owner().is_some() {
+            return true;
+        }
+        // A caller outside the mount's pid namespace has the id 0, and its capabilities cannot be read.
+        self.tid != 0 && rights::is_administrator(self.tid, self.credentials)
     }
 
     /// The user who has made this mount, if that is not root, and the kernel admits nobody else.
@@ -45,15 +43,6 @@ impl Call {
         let user = rustix::process::geteuid();
         let is_private = !self.mounted.options.allow_other && !user.is_root();
         is_private.then(|| user.as_raw())
-    }
-
-    /// The made-up `.snapshots` is useless to a caller that may not open it. If other users may write to `directory`,
-    /// it would also keep them from creating a real entry of that name.
-    fn is_snapshots_entry_in_the_way(&self, directory: &Attributes) -> bool {
-        let is_owner_or_root = self.credentials.uid == directory.uid || self.credentials.uid == 0;
-        let is_useless = self.mounted.options.snapshots == SnapshotAccess::Owner && !is_owner_or_root;
-        let others_may_write = directory.mode & 0o022 != 0;
-        is_useless && others_may_write
     }
 
     /// The kernel would refuse to create `.snapshots` if the lookup found the name.

@@ -1,5 +1,5 @@
 //! `.snapshots`: the snapshots of a directory, shown as a directory in it. The cluster has no such directory; the mount
-//! makes it up.
+//! makes it up, if its option `snapshots` asks for that.
 //!
 //! For example, `docs/.snapshots/monday/report` is the file `docs/report` in the snapshot `monday`. The inodes outside
 //! of snapshots are called *live*. The kernel knows `.snapshots` and all inodes in it by

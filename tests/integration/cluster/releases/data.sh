@@ -7,7 +7,7 @@ trap 'keelfs cluster stop --dir stored/cluster || true; end_mounts_and_processes
 
 for sample in "${SAMPLES[@]}"; do
     unpack "$sample/data.tar.zst"
-    keelfs cluster start --dir stored/cluster --mount 1=mnt --timeout 5m
+    keelfs cluster start --dir stored/cluster --mount 1=mnt -o snapshots=root --timeout 5m
     shows "$sample/manifest.jsonl.xz" mnt
     # The samples have snapshots since 0.5.0.
     if [[ ${sample##*/} != 0.[12].* ]]; then

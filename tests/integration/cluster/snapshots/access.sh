@@ -32,15 +32,35 @@ read_in_container() {
 export -f as_user read_in_container
 is old unshare --mount bash -ec read_in_container
 
-# By default, only the administrator sees snapshots. An owner does not, and neither does user 0 of a container.
-mounted strict "$NODE1"
+# By default, the name does not exist, even for root. So it can be the name of a copy.
+mounted plain "$NODE1"
+refused 'No such file' cat plain/www/.snapshots/s/file
+is old keelfs read /www/file --snapshot s
+cp -r plain/www plain/opened/.snapshots
+is file ls plain/opened/.snapshots
+rm -r plain/opened/.snapshots
+
+# With `snapshots=root`, only the administrator enters. An owner does not, and neither does user 0 of a container. A backup program
+# would skip a path that seems to be missing.
+mounted strict "$NODE1" -o snapshots=root
 is old as_user cat mnt1/www/.snapshots/s/file
 for stranger in as_user 'setpriv --bounding-set -sys_admin' 'unshare --map-root-user'; do
     # The administrator comes first, so that the kernel knows the name.
     is old cat strict/www/.snapshots/s/file
     # shellcheck disable=SC2086 # a command with its arguments
-    refused 'No such file' $stranger cat strict/www/.snapshots/s/file
+    refused denied $stranger cat strict/www/.snapshots/s/file
 done
+
+# The name does not seem to be missing with `snapshots=owner` either, even in a directory in which all may create it.
+chmod 777 mnt1/opened
+refused denied as_user cat mnt1/opened/.snapshots/s/inner/file
+
+# A mount that cannot see its callers takes no user 0 for the administrator.
+mkdir blind
+mounts+=("$PWD/blind")
+unshare --pid --fork keelfs mount "$NODE1" blind -o nosharecache,snapshots=root >blind.log 2>&1 &
+soon test -e blind/www
+refused denied setpriv --bounding-set -all cat blind/www/.snapshots/s/file
 
 # rsync sets no mode and no owner that seem right already.
 touch source/.snapshots/secret

@@ -18,7 +18,7 @@ for options in rw pages,notify,write-behind consistency=local consistency=quorum
     mount=mount-$round
     live=$mount/$round
     old=$live/.snapshots/s
-    mounted "$mount" "$NODE2" -o "$options"
+    mounted "$mount" "$NODE2" -o "$options,snapshots=root"
     keelfs restore tree.tar "/$round"
     soon test -e "$live"
 

@@ -48,11 +48,14 @@ for way in "${ways[@]}"; do
 done
 keelfs snapshot create s
 
-# Each user tries each way.
+# Each user tries each way. For a user who may not enter `.snapshots`, a program that first looks for the name fails instead.
 for user in 0 1 2; do
     for way in "${ways[@]}"; do
         directory=mnt1/$user-$way
         is s ls "$directory/.snapshots"
+        if [[ $way != @(mkdir|symlink) ]] && ! as_user ls .snapshots; then
+            continue
+        fi
         create "$way"
         is .snapshots ls -A "$directory"
         is real cat "$directory/.snapshots/f"

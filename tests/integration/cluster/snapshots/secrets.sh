@@ -69,8 +69,8 @@ test ! -e off/.snapshots
 
 # A scoped certificate and a mount of a subdirectory do not see the past of a directory that was moved in from outside.
 keelfs keys client cluster/keys/authority key --path /team
-mounted team "$NODE1" --tls key
-mounted sub "$NODE1:/team"
+mounted team "$NODE1" --tls key -o snapshots=root
+mounted sub "$NODE1:/team" -o snapshots=root
 mv mnt1/outside mnt1/team/moved
 rm mnt1/team/f
 is s ls mnt1/team/moved/.snapshots

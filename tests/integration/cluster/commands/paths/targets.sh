@@ -9,7 +9,7 @@ keelfs snapshot create s
 refused 'a directory of this machine' env -C mnt1/app keelfs mv a.log /tmp
 refused 'a directory of this machine' env -C mnt1/app keelfs mv logs /tmp/
 refused 'a directory of this machine' env -C mnt1/app keelfs snapshot restore s a.log --to /tmp
-has_said 'copy from the directory .snapshots'
+has_said 'with --snapshot'
 refused 'a directory of this machine' env -C mnt1 keelfs txn --mv b.log=/tmp
 is '' keelfs snapshot diff s
 

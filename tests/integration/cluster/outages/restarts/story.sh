@@ -52,7 +52,7 @@ soon keelfs status
 
 # mount_at DIRECTORY OPTIONS: replaces a dead mount. Afterwards, $server is the process of the new mount.
 mount_at() {
-    keelfs mount "$NODE1" "$1" -o "$2" -o nosharecache >>"$1.log" 2>&1 &
+    keelfs mount "$NODE1" "$1" -o "$2" -o nosharecache,snapshots=root >>"$1.log" 2>&1 &
     server=$!
     soon is_served "$1"
 }
