@@ -595,7 +595,9 @@ impl Filesystem for Adapter {
 
     fn getxattr(&self, request: &Request, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         if name == Origin::ATTRIBUTE {
-            let origin = Origin::new(self.mounted.proxy.nodes(), &self.mounted.root.path, self.mounted.device);
+            let mounted = &self.mounted;
+            let origin =
+                Origin::new(mounted.proxy.nodes(), &mounted.root.path, mounted.device, mounted.options.may_overlap);
             let value = serde_json::to_vec(&origin).map(Bytes::from).or(Err(Errno::EIO));
             return XattrReply { reply, size }.respond(value, &self.mounted);
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub enum ClusterCommand {
     /// Start a cluster, or those of its nodes and mounts that are not running
     #[command(after_help = "Examples:\n  keelfs cluster start\n  \
-        keelfs cluster start --nodes 3 --mount 1=./a --mount 2=./b")]
+        keelfs cluster start --nodes 3 --mount 2=./shared")]
     Start(StartArgs),
     /// List the nodes
     #[command(after_help = "Example:\n  keelfs cluster status --json | jq '.[] | select(.role == \"leader\").id'")]
@@ -45,7 +45,7 @@ pub struct StartArgs {
     /// Number of nodes, 1 to 7; odd numbers are better [default: 5, or as many as the cluster has]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=7))]
     pub nodes: Option<u64>,
-    /// Mount node NODE at PATH; may be repeated [default: 1=./mnt]
+    /// Mount node NODE at PATH; with -o nosharecache, it may be repeated [default: 1=./mnt]
     #[arg(long, value_name = "NODE=PATH", conflicts_with = "no_mount")]
     pub mount: Vec<MountAt>,
     /// Options of the mounts, comma-separated, as for `keelfs mount`. They replace the saved options, and apply when a

@@ -6,7 +6,6 @@ use super::recover;
 use crate::cli::args::StartArgs;
 use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
-use keelfs_fuse::MountOptions;
 use keelfs_machine::cluster::directory::{ClusterDir, NodeConfig};
 use keelfs_machine::cluster::start::{
     bring_up, check_directory, check_mount_point, create, remount, take_root_directory, with_running_nodes,
@@ -58,11 +57,23 @@ pub fn start(args: StartArgs, output: Output) -> ExitResult {
 }
 
 fn create_new(args: &StartArgs) -> ExitResult<ClusterDir> {
-    let created = layout(args).and_then(|nodes| create(&args.at.dir, nodes, args.tls));
+    let nodes = check_overlap(args.mount.len(), &args.options).and_then(|()| layout(args));
+    let created = nodes.and_then(|nodes| create(&args.at.dir, nodes, args.tls));
     if created.is_err() {
         let _ = fs::remove_dir(&args.at.dir);
     }
     created
+}
+
+/// The second mount would refuse itself too, but only after all nodes have started.
+fn check_overlap(mount_count: usize, options: &[String]) -> ExitResult {
+    if mount_count < 2 || mount_options(options)?.may_overlap {
+        return Ok(());
+    }
+    Err(ExitError::usage(format!(
+        "{mount_count} mounts would show the same files, and `mv` or `cp` of a file onto itself through two mounts would \
+         destroy it; give one --mount, or accept that risk with -o nosharecache"
+    )))
 }
 
 /// A mount that was already running keeps the options of its own start, so this warns if they differ from those in
@@ -70,15 +81,12 @@ fn create_new(args: &StartArgs) -> ExitResult<ClusterDir> {
 fn show_mounts(cluster: &ClusterDir, output: Output) -> ExitResult {
     let wanted = &cluster.config.mount_options;
     let mounts: Vec<_> = cluster.nodes().filter_map(|node| Some((node.id, node.mount.as_ref()?))).collect();
-    // With several mounts, keelfs itself adds `nosharecache`, which is no difference.
-    let comparable =
-        |options: &[String]| mount_options(options).map(|parsed| MountOptions { may_overlap: false, ..parsed });
     let mut is_outdated = false;
     for (id, path) in &mounts {
         let given = mount_server(cluster, path).and_then(|server| server.option("-o"));
         let options = given.map_or("defaults".into(), |given| given.to_string_lossy().into_owned());
         output.print_text(&format!("mounted at {} (node {id}), options: {options}", path.display()))?;
-        is_outdated |= comparable(&[options]) != comparable(wanted);
+        is_outdated |= mount_options(&[options]) != mount_options(wanted);
     }
     // If `wanted` is empty, the user has never given `-o`, not even `-o defaults`.
     if is_outdated && !wanted.is_empty() {
@@ -120,7 +128,11 @@ fn load_existing(args: &StartArgs) -> ExitResult<ClusterDir> {
             cluster.dir.display()
         )));
     }
-    if args.no_mount || !args.mount.is_empty() {
+    let changes_mounts = args.no_mount || !args.mount.is_empty();
+    let saved_count = cluster.nodes().filter(|node| node.mount.is_some()).count();
+    let options = if args.options.is_empty() { &cluster.config.mount_options } else { &args.options };
+    check_overlap(if changes_mounts { args.mount.len() } else { saved_count }, options)?;
+    if changes_mounts {
         let ids: Vec<_> = cluster.config.nodes.iter().map(|node| node.id).collect();
         let wanted = checked_mounts(&ids, &args.mount)?;
         remount(&mut cluster, &wanted)?;

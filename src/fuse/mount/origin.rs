@@ -17,6 +17,9 @@ pub struct Origin {
     /// A file system on top of the mount, such as an overlay, may pass the attribute through. A reader notices that,
     /// because the files there have another device number than this one.
     pub device: Option<(u32, u32)>,
+    /// The mount has the option `nosharecache`.
+    #[serde(default)]
+    pub may_overlap: bool,
 }
 
 impl Origin {
@@ -28,12 +31,12 @@ impl Origin {
 
     /// `root` is the path of the mount's root as the client sees it: from the directory of its certificate, if that is
     /// scoped.
-    pub(crate) fn new(client: &ClusterClient, root: &[Name], device: Option<(u32, u32)>) -> Origin {
+    pub(crate) fn new(client: &ClusterClient, root: &[Name], device: Option<(u32, u32)>, may_overlap: bool) -> Origin {
         let mut directory = client.scope();
         for name in root {
             directory.push(b'/');
             directory.extend(name.as_bytes());
         }
-        Origin { cluster: client.cluster().as_u128(), nodes: client.known_addresses(), directory, device }
+        Origin { cluster: client.cluster().as_u128(), nodes: client.known_addresses(), directory, device, may_overlap }
     }
 }

@@ -31,6 +31,8 @@ pub struct MountInfo {
     /// Whether the mount takes part in mount propagation, as a shared mount or a slave. Then mounts and unmounts in
     /// other namespaces can reach it.
     pub is_linked: bool,
+    /// A mount below this one also appears below all others with the same number, in any namespace.
+    pub peer_group: Option<u32>,
     pub fs_type: String,
     /// What is mounted, such as `keel1,keel2:/` for a line of fstab.
     pub source: String,
@@ -57,12 +59,7 @@ impl MountInfo {
         self.has_fs_option("allow_other") || self.has_fs_option(&format!("user_id={uid}"))
     }
 
-    /// Whether the file system is read-only, and not only this one of its mounts.
-    pub fn is_read_only(&self) -> bool {
-        self.has_fs_option("ro")
-    }
-
-    fn has_fs_option(&self, option: &str) -> bool {
+    pub fn has_fs_option(&self, option: &str) -> bool {
         self.fs_options.split(',').any(|own| own == option)
     }
 
@@ -83,6 +80,7 @@ impl MountInfo {
             path: unescape(path),
             flags: text(flags).into(),
             is_linked: tags.iter().any(|tag| tag.starts_with(b"shared:") || tag.starts_with(b"master:")),
+            peer_group: tags.iter().find_map(|tag| text(tag.strip_prefix(b"shared:")?).parse().ok()),
             fs_type: text(after_dash.first()?).into(),
             source: text(after_dash.get(1)?).into(),
             fs_options: text(after_dash.last()?).into(),

@@ -109,8 +109,7 @@ async fn directory_of_line(line: &FstabLine, local: &Local) -> Option<MountedDir
     let remote = connect(line.clone(), local.keys_for(&export.nodes)).await?;
     let cluster = remote.cluster().await.ok()?;
     let scope = remote.keys().and_then(Keys::limit);
-    let mut options = options_of(line).unwrap_or_default();
-    options.read_only |= scope.as_ref().is_some_and(|scope| scope.read_only);
+    let options = options_of(line).unwrap_or_default();
     let scope_path = scope.map(|scope| scope.path.clone()).unwrap_or_default();
     Some(MountedDirectory::new(cluster, &scope_path, &export.path, &line.target).with_options(&options))
 }

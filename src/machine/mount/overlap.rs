@@ -1,7 +1,8 @@
 //! Lets each mount announce what it shows, and refuses a mount that *overlaps* another: that shows the same files.
 //!
 //! The kernel takes two mounts of the same tree for two file systems. So `cp` from one mount to the other does not
-//! notice that it copies a file onto itself, and empties the file, and `mv` deletes it.
+//! notice that it copies a file onto itself, and empties the file, and `mv` deletes it. Read-only mounts are no
+//! exception, because a remount can make them writable.
 //!
 //! The kernel's table of mounts does not say which cluster and directory a mount shows, and asking a mount may block.
 //! So the process of each mount *announces* that: it holds an abstract Unix socket named `keelfs/DEVICE/DIRECTORY`.
@@ -13,12 +14,17 @@
 //! *claim*: a socket whose name begins with `keelfs-claim` instead. A mount whose directory was moved claims the new
 //! path too.
 //!
+//! A container with its own network sees no announcement of its machine, and the machine none of the container. So a
+//! new mount asks each unannounced mount for its [`Origin`]. A mount that does not answer is taken to overlap nothing:
+//! otherwise a hung mount of any cluster would prevent all new ones.
+//!
 //! `/proc/net/unix` is parsed by hand, because the crate procfs fails if any socket has a name that is not UTF-8.
 
 use crate::error::{ExitError, ExitResult};
 use crate::host::mount_table::{Device, MountTable};
-use keelfs_fuse::MountOptions;
-use keelfs_fuse::table::{self, parse_device};
+use crate::mounted_path::origin_at;
+use keelfs_fuse::table::{self, MountInfo, parse_device};
+use keelfs_fuse::{MountOptions, Origin};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt;
@@ -36,6 +42,7 @@ const CLAIM: &str = "keelfs-claim";
 /// The `DIRECTORY` of a mount with the option `nosharecache`. No hash begins like this, so no other mount is refused
 /// because of this one.
 const OVERLAPS_NOTHING: &str = "nosharecache";
+const FIRST_PROCESS: &str = "/proc/1";
 /// Keeps a stopped process from blocking all mounts.
 const MOUNTING_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -48,15 +55,13 @@ pub struct MountedDirectory {
     /// the path. So the text for a directory begins with the text for its parent.
     hashed_path: String,
     at: PathBuf,
-    /// Two read-only mounts can destroy nothing, and so may overlap.
-    is_read_only: bool,
 }
 
 impl MountedDirectory {
     /// `scope` is the directory of a scoped certificate, or empty. `path` begins there.
     pub fn new(cluster: Uuid, scope: &[u8], path: &str, at: &Path) -> MountedDirectory {
         let hashed_path = hashed_path(cluster, scope, path.as_bytes());
-        MountedDirectory { cluster, hashed_path, at: at.into(), is_read_only: false }
+        MountedDirectory { cluster, hashed_path, at: at.into() }
     }
 
     pub(super) fn moved_to(&self, scope: &[u8], path: &[u8]) -> MountedDirectory {
@@ -75,8 +80,7 @@ impl MountedDirectory {
     }
 
     pub fn with_options(self, options: &MountOptions) -> MountedDirectory {
-        let directory = MountedDirectory { is_read_only: options.read_only, ..self };
-        if options.may_overlap { directory.allowing_overlaps() } else { directory }
+        if options.may_overlap { self.allowing_overlaps() } else { self }
     }
 
     pub fn allowing_overlaps(self) -> MountedDirectory {
@@ -87,7 +91,7 @@ impl MountedDirectory {
     pub fn claim<T>(&self, mount: impl FnOnce() -> ExitResult<T>) -> ExitResult<(T, Option<UnixDatagram>)> {
         // A boot makes its mounts at the same time, and neither would find the other.
         let _mounting = self.wait_for_other_mounts();
-        self.check(&[])?;
+        self.check_new()?;
         let mounted = mount()?;
         Ok((mounted, self.claim_socket()))
     }
@@ -101,6 +105,48 @@ impl MountedDirectory {
         self.socket(ANNOUNCEMENT)
     }
 
+    /// Fails if a mount that the programs of this thread's namespace will see beside this one overlaps it. This may
+    /// block for some seconds.
+    pub(super) fn check_new(&self) -> ExitResult {
+        if self.hashed_path == OVERLAPS_NOTHING {
+            return Ok(());
+        }
+        self.check(&[])?;
+
+        let table = MountTable::own();
+        let mut asked: BTreeSet<Device> = sockets().into_iter().map(|socket| socket.device).collect();
+        asked.retain(|device| table.0.iter().any(|mount| mount.device == *device));
+        let here = table.0.iter().filter(|mount| mount.path != self.at).map(|mount| (mount, mount.path.clone()));
+        let of_machine = self.mounts_of_machine(&table);
+        let outside = of_machine.iter().map(|mount| (mount, path_from_container(mount)));
+
+        let user = rustix::process::geteuid().as_raw();
+        for (mount, path) in here.chain(outside).filter(|(mount, _)| mount.is_ours() && mount.admits(user)) {
+            let is_first_of_device = asked.insert(mount.device);
+            if is_first_of_device && origin_at(path).is_some_and(|origin| self.overlaps_origin(&origin)) {
+                return Err(refusal(&mount.path));
+            }
+        }
+        Ok(())
+    }
+
+    /// The mounts that only process 1 has, if the kernel will pass this mount on to that process. That is so in a
+    /// container that has a shared volume, and the pid namespace of its machine.
+    fn mounts_of_machine(&self, own: &MountTable) -> Vec<MountInfo> {
+        let above = own.0.iter().filter(|mount| self.at.starts_with(&mount.path));
+        let parent = above.max_by_key(|mount| mount.path.as_os_str().len());
+        let Some(group) = parent.and_then(|parent| parent.peer_group) else { return Vec::new() };
+
+        let MountTable(mut mounts) = MountTable::of(Path::new(FIRST_PROCESS));
+        let is_passed_on = mounts.iter().any(|mount| mount.peer_group == Some(group));
+        mounts.retain(|mount| is_passed_on && own.0.iter().all(|known| known.device != mount.device));
+        mounts
+    }
+
+    fn overlaps_origin(&self, origin: &Origin) -> bool {
+        !origin.may_overlap && self.overlaps(&hashed_path(Uuid::from_u128(origin.cluster), b"", &origin.directory))
+    }
+
     fn check(&self, ignored: &[Device]) -> ExitResult {
         self.overlapping_point(ignored).map_or(Ok(()), |other| Err(refusal(&other)))
     }
@@ -111,18 +157,12 @@ impl MountedDirectory {
         let user = rustix::process::geteuid().as_raw();
         let MountTable(mut mounts) = MountTable::own();
         mounts.retain(|mount| mount.is_ours() && devices.contains(&mount.device) && mount.admits(user));
-        mounts.retain(|mount| !(self.is_read_only && mount.is_read_only()));
         let other = mounts.into_iter().find(|mount| mount.path != self.at && !ignored.contains(&mount.device))?;
         Some(other.path)
     }
 
     fn overlapping_devices(&self) -> Vec<Device> {
-        let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
-        let sockets = String::from_utf8_lossy(&sockets);
-        let others = sockets
-            .lines()
-            .filter_map(|line| Announcement::parse(line, ANNOUNCEMENT).or(Announcement::parse(line, CLAIM)));
-        others.filter(|other| self.overlaps(other.hashed_path)).map(|other| other.device).collect()
+        sockets().into_iter().filter(|other| self.overlaps(&other.hashed_path)).map(|other| other.device).collect()
     }
 
     /// Fails if a new mount would be refused, after the present one and those at the `replaced` points have ended.
@@ -139,8 +179,7 @@ impl MountedDirectory {
 
     /// Fails if this mount would be refused after `other` has been made.
     pub fn check_beside(&self, other: &MountedDirectory) -> ExitResult {
-        let is_harmless = self.at == other.at || (self.is_read_only && other.is_read_only);
-        if !is_harmless && self.overlaps(&other.hashed_path) { Err(refusal(&other.at)) } else { Ok(()) }
+        if self.at != other.at && self.overlaps(&other.hashed_path) { Err(refusal(&other.at)) } else { Ok(()) }
     }
 
     fn overlaps(&self, other: &str) -> bool {
@@ -185,6 +224,10 @@ fn components(path: &[u8]) -> Vec<&[u8]> {
     names
 }
 
+fn path_from_container(mount: &MountInfo) -> PathBuf {
+    Path::new(FIRST_PROCESS).join("root").join(mount.path.strip_prefix("/").unwrap_or(&mount.path))
+}
+
 fn bind(name: &str) -> std::io::Result<UnixDatagram> {
     UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name)?)
 }
@@ -197,18 +240,25 @@ fn refusal(other: &Path) -> ExitError {
     ))
 }
 
-struct Announcement<'a> {
+struct Announcement {
     device: Device,
-    hashed_path: &'a str,
+    hashed_path: String,
 }
 
-impl Announcement<'_> {
+impl Announcement {
     /// Parses a line of `/proc/net/unix`.
-    fn parse<'a>(line: &'a str, kind: &str) -> Option<Announcement<'a>> {
+    fn parse(line: &str, kind: &str) -> Option<Announcement> {
         let (_, name) = line.split_once(&format!(" @{kind}/"))?;
         let (device, hashed_path) = name.split_once('/')?;
-        Some(Announcement { device: parse_device(device)?, hashed_path })
+        Some(Announcement { device: parse_device(device)?, hashed_path: hashed_path.into() })
     }
+}
+
+/// The announcements and the claims of this network namespace.
+fn sockets() -> Vec<Announcement> {
+    let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
+    let parse = |line: &str| Announcement::parse(line, ANNOUNCEMENT).or_else(|| Announcement::parse(line, CLAIM));
+    String::from_utf8_lossy(&sockets).lines().filter_map(parse).collect()
 }
 
 /// Sockets in other network namespaces cannot be seen.

@@ -298,14 +298,12 @@ fn of_overlapping_mounts_that_start_together_one_is_made() {
     assert_eq!((ended.iter().filter(|status| status.success()).count(), mounted.len()), (1, 1));
     succeeds(&mut keelfs(&["umount", text(mounted[0])]));
 
-    // Only read-only mounts may overlap.
+    // A remount could make read-only mounts writable.
     let tree = format!("{node}:/");
-    for (point, options, code) in [(0, "ro", 0), (1, "ro", 0), (2, "rw", 32)] {
-        assert_eq!(helper(&cluster, &[&tree, text(&points[point]), "-o", options]).0, Some(code));
+    for (point, code) in [(0, 0), (1, 32)] {
+        assert_eq!(helper(&cluster, &[&tree, text(&points[point]), "-o", "ro"]).0, Some(code));
     }
-    for point in &points[..2] {
-        succeeds(&mut keelfs(&["umount", text(point)]));
-    }
+    succeeds(&mut keelfs(&["umount", text(&points[0])]));
 
     // The mount beside a node counts before it has reached its cluster, and a mount with `nosharecache` never counts.
     let id = cluster.id.to_string();
@@ -397,6 +395,8 @@ fn a_mount_can_be_made_in_another_mount_namespace() {
     assert_eq!(mounted_at(&point), None, "it is mounted in this namespace");
     let within = |command: &[&str]| succeeds(Command::new("nsenter").args(["-t", &inside, "-m"]).args(command));
     within(&["sh", "-c", "echo there > \"$0\"/file", text(&point)]);
+    let (code, messages) = helper(&cluster, &[&source, text(&cluster.point("second")), "-N", &inside]);
+    assert!(code == Some(32) && messages.contains("shows the same files"), "{code:?} {messages}");
     within(&["umount", text(&point)]);
     succeeds(&mut keelfs(&["read", "/file", "--node", &cluster.address.to_string()]));
 }

@@ -69,12 +69,15 @@ fn with_mount_advice(cluster: &ClusterDir, error: ExitError) -> ExitError {
         return error;
     }
     // The option `defaults` sets nothing. It serves to replace the saved options.
+    let has_several_mounts = cluster.nodes().filter(|node| node.mount.is_some()).count() > 1;
+    let has_accepted_overlaps = cluster.config.mount_options.iter().any(|option| option == "nosharecache");
+    let fewest = if has_several_mounts && has_accepted_overlaps { "nosharecache" } else { "defaults" };
     let (goal, arguments) = if error.message.contains(FORBIDDEN_FILE_SYSTEM) {
         let nodes = cluster.nodes().filter(|node| node.mount.is_some());
         let mounts: Vec<_> = nodes.map(|node| format!("--mount {}=\"$(mktemp -d)\"", node.id)).collect();
         ("mount on another file system", mounts.join(" "))
-    } else if cluster.config.mount_options.iter().any(|option| option != "defaults") {
-        ("mount without the saved options", "-o defaults".into())
+    } else if cluster.config.mount_options.iter().any(|option| option != "defaults" && option != fewest) {
+        ("mount without the saved options", format!("-o {fewest}"))
     } else {
         ("continue without a mount", "--no-mount".into())
     };
@@ -110,17 +113,12 @@ fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> ExitResu
     prepare_mount(path)?;
     let others = cluster.config.nodes.iter().filter(|other| other.id != node.id);
     let log = cluster.mount_log(node.id);
-    // Several mounts of a trial cluster stand for several machines.
-    let mut options = cluster.config.mount_options.clone();
-    if cluster.nodes().filter(|node| node.mount.is_some()).count() > 1 {
-        options.push("nosharecache".into());
-    }
     let mount = NodeMount {
         path: path.into(),
         cluster: cluster.config.cluster,
         nodes: [node].into_iter().chain(others).map(|node| node.address.to_string()).collect(),
         keys: cluster.client_directory(),
-        options,
+        options: cluster.config.mount_options.clone(),
         log: Some(log.clone()),
         session_file: None,
     };

@@ -17,10 +17,16 @@ pub(super) async fn mount(
 ) -> ExitResult<(Unserved, Option<UnixDatagram>)> {
     let what = || format!("cannot mount at {}", dir.display());
     let at = dir.to_owned();
-    // The mounts of this namespace are no danger to programs in another one.
-    let directory = if namespace.is_ours() { directory } else { directory.allowing_overlaps() };
-    let mount = move || mount_and_record(&at, options, namespace).map_err(|why| ExitError::failed(why.to_string()));
-    let mounted = tokio::task::spawn_blocking(move || directory.claim(mount));
+    let mounted = tokio::task::spawn_blocking(move || {
+        let directory = if namespace.is_ours() {
+            directory
+        } else {
+            // Only the mounts of that namespace are a danger to its programs.
+            namespace.run(|| directory.check_new()).context(|| "cannot enter the namespace".into())??;
+            directory.allowing_overlaps()
+        };
+        directory.claim(|| mount_and_record(&at, options, namespace).map_err(|why| ExitError::failed(why.to_string())))
+    });
     mounted.await.context(what)?.context(what)
 }
 

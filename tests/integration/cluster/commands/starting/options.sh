@@ -16,3 +16,7 @@ follow 'apply -o defaults'
 # Other words for the same options are no change.
 says 'options: defaults' keelfs cluster start -o rw
 no_match 'keeps its options' said
+
+# Two mounts need the option that accepts their risk.
+refused 'with -o nosharecache' keelfs cluster start --dir new --mount 1=one --mount 2=two
+test ! -e new

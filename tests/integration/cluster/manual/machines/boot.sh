@@ -9,6 +9,9 @@ overlay() {
     mount -t overlay overlay -o "lowerdir=$2,upperdir=$upper,workdir=$upper.work" "$3"
 }
 
+# A new mount would ask the mounts of other tests what they show, and some of those are paused.
+umount --all --lazy --no-canonicalize --internal-only --types fuse.keelfs || true
+
 mount -t tmpfs tmpfs "$files/layers"
 overlay packages /var/lib/dpkg "$files/lib/dpkg"
 # scripts/check unpacks the servers that the guides need.
