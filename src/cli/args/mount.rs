@@ -118,6 +118,16 @@ impl MountArgs {
         self.source.clone().unwrap_or_else(|| self.export.to_string())
     }
 
+    /// Whether mount(8) has started this process.
+    pub fn is_from_helper(&self) -> bool {
+        self.source.is_some() && !self.own_session
+    }
+
+    /// The parser of the command line has split `options` at every comma, even inside quotes.
+    pub fn split_options(&self) -> Vec<String> {
+        keelfs_fuse::split(&self.options.join(","))
+    }
+
     /// The certificate directory: from `--tls`, or else from the last `-o tls=DIR`, because fstab has only options.
     pub fn keys_directory(&self) -> Option<&Path> {
         let option = self.options.iter().rev().find_map(|arg| arg.strip_prefix(TLS_OPTION)).map(Path::new);

@@ -25,6 +25,7 @@ use keelfs_machine::mount::guard::hidden_by_mount;
 use keelfs_machine::mount::options::{bad_option, defaults};
 use keelfs_machine::mount::parent::Parent;
 use keelfs_machine::mount::points;
+use keelfs_machine::mount::running;
 use keelfs_machine::mount::serving::{self, MountRequest};
 use keelfs_machine::process::children::detach_from_terminal;
 use keelfs_machine::process::runtime::{block_on, block_on_one_thread};
@@ -66,6 +67,9 @@ fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
     }
     let mut options = MountOptions { source: args.mount_source(), ..defaults() };
     apply_options(&mut options, args)?;
+    if namespace.is_ours() && is_renamed_and_mounted(args, &dir, &options) {
+        return Ok(());
+    }
 
     // With --tell, the parent process has already prepared the mount point.
     let should_prepare = namespace.is_ours() && !args.tell;
@@ -108,18 +112,25 @@ fn request(args: &MountArgs) -> MountRequest<'_> {
     }
 }
 
-/// `mount -o remount,ro DIR`: changes the kernel's flags of an existing mount. Flags that are not named stay. Options
-/// that concern the mount's process, such as `write-behind`, cannot change while it runs. They are ignored rather than
-/// refused, because mount(8) adds the options of fstab or of the existing mount by itself.
+/// `mount -o remount,ro DIR`: changes the kernel's flags of an existing mount. Flags that are not named stay.
 fn change_flags(args: &MountArgs, dir: &Path) -> ExitResult {
     let what = || format!("cannot remount {}", dir.display());
     let mut options = keelfs_fuse::flags_of(dir).context(what)?;
-    let was_synchronous = options.write_behind.is_none();
-    apply_options(&mut options, args)?;
-    if was_synchronous && options.write_behind.is_some() {
-        warn("write-behind takes effect only when you mount again, as `keelfs remount` does");
+    // mount(8) never passes `exec` or `symfollow` on. It repeats `noexec` and `nosymfollow` if they are to stay.
+    if args.is_from_helper() {
+        options.execute = true;
+        options.follow_links = true;
     }
-    keelfs_fuse::remount(dir, &options).context(what)
+    apply_options(&mut options, args)?;
+    running::check_remount(dir, &args.split_options(), &options).context(what)?;
+    if args.fake { Ok(()) } else { keelfs_fuse::remount(dir, &options).context(what) }
+}
+
+/// `mount -a` skips a line of fstab if the kernel's table has its source, but `fsname=` replaces the source there.
+fn is_renamed_and_mounted(args: &MountArgs, dir: &Path, options: &MountOptions) -> bool {
+    let source = args.mount_source();
+    let is_renamed = args.is_from_helper() && options.source != source;
+    is_renamed && running::is_mounted_as(dir, &source, &args.split_options())
 }
 
 pub fn umount(args: UmountArgs, output: Output) -> ExitResult {
@@ -134,8 +145,7 @@ pub fn umount(args: UmountArgs, output: Output) -> ExitResult {
 
 /// `tls=DIR` is left to [`MountArgs::keys_directory`].
 fn apply_options(options: &mut MountOptions, args: &MountArgs) -> ExitResult {
-    // The parser of the command line has split the options at every comma, even inside quotes.
-    let mut argv = keelfs_fuse::split(&args.options.join(","));
+    let mut argv = args.split_options();
     argv.retain(|arg| !arg.starts_with(TLS_OPTION));
     let applied = if args.sloppy { options.take_known(&argv) } else { options.take(&argv) };
     applied.map_err(bad_option)

@@ -22,8 +22,7 @@ pub fn flags_of(path: &Path) -> Result<MountOptions, MountError> {
         devices: !entry.has("nodev"),
         execute: !entry.has("noexec"),
         follow_links: !entry.has("nosymfollow"),
-        // A remount cannot turn write-behind on, and it is reported only for a warning about such an attempt. The table
-        // does not show its duration, so the default stands in.
+        // This makes a remount refuse `sync`. The table does not show the duration, so the default stands in.
         write_behind: entry.has("write-behind").then_some(Duration::from_nanos(keelfs_fs::DELEGATION_LIFETIME_NS)),
         ..MountOptions::default()
     })

@@ -6,7 +6,7 @@
 //! * **Before the mount**, [`points`] checks the mount point, and [`overlap`] the other mounts. [`guard`] closes the
 //!   local directory. [`next_boot`] predicts refusals.
 //! * **The process** of a mount runs [`serving`]. Either a user starts that process, and learns the result through
-//!   [`parent`], or a node starts it and keeps it running ([`beside_node`]).
+//!   [`parent`], or a node starts it and keeps it running ([`beside_node`]). [`running`] reads its options.
 //! * **After a failure**, programs that have lost their mount, a lock or changes need a restart. [`dead_mounts`] finds
 //!   those that hold a dead mount, `restarts` restarts them, and `incidents` tells the cluster. [`last_session`] finds
 //!   the session that a node's dead mount has left behind.
@@ -27,5 +27,6 @@ pub mod parent;
 pub mod points;
 pub mod probe;
 mod restarts;
+pub mod running;
 pub mod serving;
 mod siblings;

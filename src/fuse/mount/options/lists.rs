@@ -11,7 +11,7 @@
 //! Any other option is probably misspelt, and is refused.
 
 /// The options that `MountOptions::set` applies.
-const APPLIED: [&str; 40] = [
+pub(super) const APPLIED: [&str; 40] = [
     "ro",
     "rw",
     "allow_other",
@@ -53,6 +53,10 @@ const APPLIED: [&str; 40] = [
     "_netdev",
     "nofail",
 ];
+
+/// Those of [`APPLIED`] that are flags of the kernel, or that matter only until the mount is made.
+pub(super) const FOR_REMOUNTS: &str =
+    "ro rw allow_dev allow_suid nodev nosuid exec noexec symfollow nosymfollow retry bg fg _netdev nofail";
 
 /// Each string is a list of names, and its comment says why they need no action.
 const IGNORED: &[&str] = &[

@@ -1,6 +1,6 @@
 //! Applies the text of mount options to the settings, and explains an invalid option.
 
-use super::lists::{REFUSED, WITHOUT_EFFECT, has, is_ignored, is_known, key, known};
+use super::lists::{APPLIED, FOR_REMOUNTS, REFUSED, WITHOUT_EFFECT, has, is_ignored, is_known, key, known};
 use super::settings::{MountOptions, SnapshotAccess};
 use keelfs_base::limits::{BODY_BYTES_MAX, DELEGATION_LIFETIMES_NS};
 use keelfs_fs::{DELEGATION_LIFETIME_NS, syntax};
@@ -92,6 +92,11 @@ impl MountOptions {
         let (known, unknown): (Vec<&str>, Vec<&str>) = options.partition(|option| is_known(option));
         self.without_effect.extend(unknown.into_iter().map(|option| (option.to_owned(), "unknown option")));
         self.take(&known)
+    }
+
+    /// Whether this option concerns something that a running mount cannot change.
+    pub fn is_fixed(option: &str) -> bool {
+        APPLIED.contains(&key(option)) && !has(FOR_REMOUNTS, option)
     }
 
     fn set(&mut self, option: &str) -> Result<(), BadOption> {

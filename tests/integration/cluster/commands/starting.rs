@@ -43,3 +43,9 @@ fn a_user_gets_a_mount_after_a_refusal() {
 fn the_script_prints_the_line_for_path() {
     story(&Cluster::start(1, []), include_str!("starting/path.sh"));
 }
+
+/// Holds [V16].
+#[test]
+fn mount8_repeats_and_remounts_a_mount_but_makes_no_second_one() {
+    story(&Cluster::start(1, []), include_str!("starting/mount8.sh"));
+}

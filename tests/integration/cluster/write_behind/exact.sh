@@ -55,7 +55,7 @@ soon test ! -e mnt1/d/c
 
 # Some options conflict with `write-behind`, and a remount cannot add it.
 refused dirsync keelfs mount "$NODE1" mnt1 -o remount,sync
-says 'mount again' keelfs mount "$NODE1" other -o remount,write-behind
+refused 'mount again' keelfs mount "$NODE1" other -o remount,write-behind
 refused 'consistency=strict' keelfs mount "$NODE1" other -o write-behind,consistency=local
 
 # The log shows that the mount did queue writes.
