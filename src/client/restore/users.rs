@@ -2,7 +2,7 @@
 //!
 //! A program keeps the old file if its file is replaced. What it writes there is lost, and its lock no longer keeps out
 //! the programs that open the new file. So a restore goes on despite a sign only if its user [tolerates](Tolerated)
-//! that.
+//! that. The *kept* inodes, which the restore leaves as they are, give no sign.
 //!
 //! Opening a file writes no log entry, so each node is asked for the open files of the mounts that are connected to it.
 
@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 /// A node that is down must not delay the restore for long.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
 const TESTS_AT_ONCE: usize = 64;
+const LOCKED_FILES_AT_ONCE: u32 = 64;
 const SIGNS_SHOWN_MAX: usize = 10;
 
 /// Despite which users of the target a restore goes on.
@@ -35,6 +36,7 @@ pub enum Tolerated {
 pub async fn signs_of_use(
     client: &Client,
     target: &TreePath,
+    kept: &HashSet<Ino>,
     databases: Databases,
     with_open_files: bool,
 ) -> Result<Option<String>> {
@@ -42,11 +44,11 @@ pub async fn signs_of_use(
     for directory in databases.doubtful {
         signs.push(format!("{directory} looks like a database, and keelfs cannot tell whether it runs"));
     }
-    if signs.is_empty() && has_locks(client, target).await? {
+    if signs.is_empty() && has_locks(client, target, kept).await? {
         signs.push("programs hold locks in the target".into());
     }
     if signs.is_empty() && with_open_files {
-        for mount in mounts_with_open_files(client, target).await? {
+        for mount in mounts_with_open_files(client, target, kept).await? {
             signs.push(format!("programs on a mount ({}) have files open in the target", printable(mount.as_bytes())));
         }
     }
@@ -54,17 +56,17 @@ pub async fn signs_of_use(
     Ok(if signs.is_empty() { None } else { Some(signs.join("; ")) })
 }
 
-/// Whether a file at or below `target` is locked.
-pub(super) async fn has_locks(client: &Client, target: &TreePath) -> Result<bool> {
+/// Whether a file at or below `target` is locked, and not kept.
+pub(super) async fn has_locks(client: &Client, target: &TreePath, kept: &HashSet<Ino>) -> Result<bool> {
     let failed = |failure| Error::call("look for locks in", target, &failure);
     let Some(top) = client.find(target).await.map_err(failed)? else { return Ok(false) };
-    match lists_a_lock(client, top.ino).await {
+    match lists_a_lock(client, top.ino, kept).await {
         // A client with a scoped certificate may not list locks, but may test each file.
         Err(Failure::Refused(_)) => {}
         listed => return listed.map_err(failed),
     }
     let tree = effects::list(client, Some(top)).await.map_err(failed)?;
-    let inodes: Vec<Ino> = tree.values().map(|file| file.ino).collect();
+    let inodes: Vec<Ino> = tree.values().map(|file| file.ino).filter(|ino| !kept.contains(ino)).collect();
     for batch in inodes.chunks(TESTS_AT_ONCE) {
         let tests: Vec<_> = batch.iter().map(|ino| has_lock(client, *ino)).collect();
         if try_join_all(tests).await.map_err(failed)?.contains(&true) {
@@ -74,13 +76,12 @@ pub(super) async fn has_locks(client: &Client, target: &TreePath) -> Result<bool
     Ok(false)
 }
 
-async fn lists_a_lock(client: &Client, top: Ino) -> Result<bool, Failure> {
+async fn lists_a_lock(client: &Client, top: Ino, kept: &HashSet<Ino>) -> Result<bool, Failure> {
     // A page of the answer may be empty although more follow.
     let mut next = Some(Ino(0));
-    let files_max = 1;
     while let Some(after) = next {
-        let locked = client.ask(ask::locks(top, after, files_max)).await?;
-        if !locked.files.is_empty() {
+        let locked = client.ask(ask::locks(top, after, LOCKED_FILES_AT_ONCE)).await?;
+        if locked.files.iter().any(|file| !kept.contains(&file.ino)) {
             return Ok(true);
         }
         next = locked.next;
@@ -90,7 +91,7 @@ async fn lists_a_lock(client: &Client, top: Ino) -> Result<bool, Failure> {
 
 /// The labels of the mounts that have files open in the target. The result lacks the mounts that cannot be asked, which
 /// are all mounts if this client has a scoped certificate.
-async fn mounts_with_open_files(client: &Client, target: &TreePath) -> Result<BTreeSet<String>> {
+async fn mounts_with_open_files(client: &Client, target: &TreePath, kept: &HashSet<Ino>) -> Result<BTreeSet<String>> {
     let failed = |failure| Error::call("look for open files in", target, &failure);
     let Some(top) = client.find(target).await.map_err(failed)? else { return Ok(BTreeSet::new()) };
     let nodes = client.proxy.nodes();
@@ -109,7 +110,7 @@ async fn mounts_with_open_files(client: &Client, target: &TreePath) -> Result<BT
     if !mounts.is_empty() {
         let tree = effects::list(client, Some(top)).await.map_err(failed)?;
         // A program that only lists a directory, such as `find`, loses nothing.
-        let files = tree.values().filter(|file| file.kind != FileKind::Directory);
+        let files = tree.values().filter(|file| file.kind != FileKind::Directory && !kept.contains(&file.ino));
         let inside: HashSet<Ino> = files.map(|file| file.ino).collect();
         mounts.retain(|mount| mount.files.iter().any(|file| inside.contains(file)));
     }

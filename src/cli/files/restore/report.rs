@@ -12,11 +12,12 @@ use keelfs_base::text::printable;
 use keelfs_base::timing::KEEP_ALIVE_INTERVAL;
 use keelfs_client::restore::{Databases, Effect, EffectKind, Tolerated, signs_of_use};
 use keelfs_client::{Client, TreePath};
-use keelfs_fs::DeletedFilesFilter;
+use keelfs_fs::{DeletedFilesFilter, Ino};
 use keelfs_machine::console::{self, warn};
 use keelfs_machine::error::{ExitError, ExitResult};
 use keelfs_machine::remote::all_sessions;
 use serde_json::{Value, json};
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 /// After a file is deleted, each mount counts as its user until the mount reports otherwise. Within this time, a
@@ -65,9 +66,20 @@ fn word(effect: &Effect) -> &'static str {
     }
 }
 
-/// Unless the restore is forced or a dry run, a running database fails it, and any other sign of use needs the answer
-/// yes.
+/// For a restore that replaces identical files too.
 pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_dry_run: bool) -> ExitResult<Tolerated> {
+    check_users_except(tree, target, &HashSet::new(), is_forced, is_dry_run).await
+}
+
+/// Unless the restore is forced or a dry run, a running database fails it, and any other sign of use needs the answer
+/// yes. Programs may use the inodes that the restore keeps.
+pub async fn check_users_except(
+    tree: &Client,
+    target: &TreePath,
+    kept: &HashSet<Ino>,
+    is_forced: bool,
+    is_dry_run: bool,
+) -> ExitResult<Tolerated> {
     let databases = Databases::at(tree, target).await?;
     match databases.check(target, "--force") {
         Err(refusal) if !is_forced && !is_dry_run => return Err(refusal.into()),
@@ -77,7 +89,7 @@ pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_d
 
     let may_ask = !is_forced && !is_dry_run;
     let unasked = if is_forced { Tolerated::Everybody } else { Tolerated::Nobody };
-    let Some(signs) = signs_of_use(tree, target, databases, may_ask).await? else { return Ok(unasked) };
+    let Some(signs) = signs_of_use(tree, target, kept, databases, may_ask).await? else { return Ok(unasked) };
     warn(&format!(
         "{signs}. Programs lose their locks on replaced files, and what they write there. A database that runs during \
          its restore can damage the restored files: stop it first. If that is too late, stop it, restore it again with \

@@ -1,9 +1,10 @@
 //! `Snapshot::restore`, which takes the same steps as the command line, for a program that uses the library.
 
+use super::prepared::Restore;
 use crate::restore::databases::Databases;
 use crate::restore::staging::Observer;
 use crate::restore::users::{Tolerated, signs_of_use};
-use crate::{Client, Error, Existing, OptionNames, RestoreOptions, Result, Snapshot, TreePath};
+use crate::{Error, Existing, OptionNames, RestoreOptions, Result, Snapshot, TreePath};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -30,8 +31,8 @@ impl Snapshot {
     /// A database such as `app.db` and its *journal*, such as `app.db-wal`, must be from the same moment. So an old
     /// journal is never put beside its database, nor an old database beside a newer journal. That is an error, or with
     /// [`RestoreOptions::missing`], the file is left out. Replacing files is an error too if a database seems to run
-    /// there, or programs have files locked or open, except with [`RestoreOptions::force`]. Looking for open files
-    /// takes two seconds.
+    /// there, or programs have files locked or open that would change or disappear, except with
+    /// [`RestoreOptions::force`]. Looking for open files takes two seconds.
     pub async fn restore(&self, path: impl AsRef<Path>, options: RestoreOptions) -> Result<u64> {
         let from = parse_path(path.as_ref())?;
         let to = parse_path(options.to.as_deref().unwrap_or(path.as_ref()))?;
@@ -43,7 +44,7 @@ impl Snapshot {
         }
         let tolerated = if options.force { Tolerated::Everybody } else { Tolerated::Nobody };
         if existing == Existing::Replace && tolerated == Tolerated::Nobody {
-            Box::pin(check_unused(&restore.live, &to)).await?;
+            Box::pin(check_unused(&restore)).await?;
         }
         for warning in restore.warnings(&METHODS) {
             Unattended::warn(&warning);
@@ -52,12 +53,15 @@ impl Snapshot {
     }
 }
 
-async fn check_unused(live: &Client, target: &TreePath) -> Result {
+async fn check_unused(restore: &Restore) -> Result {
+    let Restore { live, to: target, .. } = restore;
     let force = "RestoreOptions::force";
     let databases = Databases::at(live, target).await?;
     databases.check(target, force)?;
     let with_open_files = true;
-    let Some(signs) = signs_of_use(live, target, databases, with_open_files).await? else { return Ok(()) };
+    let Some(signs) = signs_of_use(live, target, restore.kept(), databases, with_open_files).await? else {
+        return Ok(());
+    };
     let why = format!("{signs}, so nothing was changed. Stop the programs that use the target, or add {force}");
     Err(Error::other(why).during("restore", target))
 }

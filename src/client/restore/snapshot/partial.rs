@@ -3,19 +3,55 @@
 //! For example, `/app` has a million files, and only `/app/etc/config` has changed. The copy then has three names: its
 //! top, `etc` and `etc/config`.
 //!
-//! This choice is only a forecast. The nodes check it in the log entry that publishes the copy.
+//! This choice is only a forecast. The nodes check it in the log entry that publishes the copy. So programs may go on
+//! using what the copy lacks: either it stays, or the copy is refused.
 
 use super::prepared::Restore;
 use crate::restore::effects::{ChangeDetector, PathMap, parent_of};
 use crate::{Existing, Result};
-use keelfs_fs::{Attributes, FileKind};
+use keelfs_fs::{Attributes, FileKind, Ino};
+use std::collections::HashSet;
+
+#[derive(Default)]
+pub(super) struct Forecast {
+    /// The names of the partial copy. `None`: the restore needs all names.
+    pub partial_copy: Option<PathMap<Attributes>>,
+    /// The live inodes that need no copy.
+    pub kept: HashSet<Ino>,
+}
 
 impl Restore {
-    /// `None` if the restore needs all names.
-    pub(super) async fn partial_copy(&self) -> Result<Option<PathMap<Attributes>>> {
-        if self.existing != Existing::Replace || self.found.is_none() {
-            return Ok(None);
+    /// The inodes at and below the target that the restore leaves as they are, so that their users lose nothing.
+    pub fn kept(&self) -> &HashSet<Ino> {
+        &self.forecast.kept
+    }
+
+    pub(super) async fn make_forecast(&self) -> Result<Forecast> {
+        let Some(found) = self.found.filter(|_| self.existing == Existing::Replace) else {
+            return Ok(Forecast::default());
+        };
+        if self.plan.is_none() {
+            let kept = if self.equals_source(&found).await? { HashSet::from([found.ino]) } else { HashSet::new() };
+            return Ok(Forecast { partial_copy: None, kept });
         }
+
+        let Some(copied) = self.partial_copy().await? else { return Ok(Forecast::default()) };
+        let is_kept = |path: &[u8]| self.names.contains_key(path) && !copied.contains_key(path);
+        let kept = self.replaced.iter().filter(|(path, _)| is_kept(path)).map(|(_, live)| live.ino).collect();
+        Ok(Forecast { partial_copy: Some(copied), kept })
+    }
+
+    /// For a source that is no directory.
+    async fn equals_source(&self, found: &Attributes) -> Result<bool> {
+        if found.size != self.source.size || found.mtime != self.source.mtime {
+            return Ok(false);
+        }
+        let top_path = b"";
+        Ok(self.change_detector().await?.is_unchanged(top_path, &self.source, found))
+    }
+
+    /// `None` if the restore needs all names.
+    async fn partial_copy(&self) -> Result<Option<PathMap<Attributes>>> {
         let detector = self.change_detector().await?;
         let may_stay =
             |path: &[u8], saved| self.replaced.get(path).is_some_and(|live| may_stay(&detector, path, saved, live));

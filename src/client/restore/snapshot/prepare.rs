@@ -1,6 +1,7 @@
 //! Prepares a restore from a snapshot: makes all checks and lists the names to restore, but changes nothing.
 
 use super::checks::{check_directory, check_file, check_journals, check_parent_exists};
+use super::partial::Forecast;
 use super::prepared::Restore;
 use crate::restore::effects::list;
 use crate::restore::journals::{JournalAge, Journals};
@@ -54,7 +55,7 @@ impl Snapshot {
         // The directory may have been renamed since the snapshot.
         let is_same_directory = from == to || found.is_some_and(|found| found.ino == source.ino.live());
         let is_rollback = plan.is_some() && existing == Existing::Replace && is_same_directory;
-        Ok(Restore {
+        let mut restore = Restore {
             live,
             origin,
             to: to.clone(),
@@ -65,10 +66,13 @@ impl Snapshot {
             names,
             replaced,
             plan,
+            forecast: Forecast::default(),
             missing,
             journal,
             deleted_files_filter,
-        })
+        };
+        restore.forecast = restore.make_forecast().await?;
+        Ok(restore)
     }
 
     fn client_of_live_tree(&self) -> Client {

@@ -1,5 +1,6 @@
 //! A restore from a snapshot that is ready to run, and what it tells the user beforehand: its warnings and its effects.
 
+use super::partial::Forecast;
 use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, of_replacement};
 use crate::restore::missing::Missing;
 use crate::restore::omitted;
@@ -29,6 +30,7 @@ pub struct Restore {
     pub(super) replaced: PathMap<Attributes>,
     /// How a directory is put in place. `None`: the source is no directory, or the target is a file that is kept.
     pub(super) plan: Option<Plan>,
+    pub(super) forecast: Forecast,
     /// Set if only the missing names are restored.
     pub missing: Option<Missing>,
     /// If the source is a database file: its journal in the snapshot, which is not restored with it.

@@ -5,19 +5,20 @@
 //! refuse that copy, and the restore begins again with a whole one.
 
 use super::prepared::Restore;
-use crate::restore::effects::{ChangeDetector, PathMap};
+use crate::restore::databases::Databases;
+use crate::restore::effects::PathMap;
 use crate::restore::staging::{Observer, Plan, Staging};
 use crate::restore::steps::StepSender;
 use crate::restore::tasks::in_task;
 use crate::restore::tasks::{Failed, shortened};
 use crate::restore::upload::{SavedAttributes, Top, Upload};
-use crate::restore::users::Tolerated;
+use crate::restore::users::{Tolerated, signs_of_use};
 use crate::{Client, Error, ErrorKind, Existing, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use keelfs_fs::*;
 use keelfs_proxy::{Failure, ask};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 const INODES_AHEAD: usize = 64;
 
@@ -58,19 +59,36 @@ impl Restore {
         observer: &mut O,
         mut progress: impl FnMut(u64),
     ) -> Result {
-        if let Some(names) = self.partial_copy().await? {
+        let tolerated = plan.tolerated;
+        if let Some(names) = &self.forecast.partial_copy {
             let mut plan = plan.clone();
             plan.partial_copy_of = Some(self.source.ino);
+            plan.kept.clone_from(self.kept());
             let staging = Staging::create(&self.live, plan, self.existing, O::warn).await?;
-            let restored = self.build_and_publish(&staging, &names, observer, &mut progress).await;
+            let restored = self.build_and_publish(&staging, names, observer, &mut progress).await;
             let is_refused = restored.as_ref().is_err_and(|error| error.kind() == ErrorKind::Changed);
             // If the user has interrupted the deletion of the partial copy, the restore ends.
             if !is_refused || !staging.is_deleted().await {
                 return restored;
             }
+            if tolerated == Tolerated::Nobody {
+                Box::pin(self.check_users_of_kept()).await?;
+            }
         }
         let staging = Staging::create(&self.live, plan, self.existing, O::warn).await?;
         self.build_and_publish(&staging, self.restored_names(), observer, progress).await
+    }
+
+    /// The earlier search for users has skipped the kept inodes, but a whole copy may replace them.
+    async fn check_users_of_kept(&self) -> Result {
+        let with_open_files = true;
+        let signs = signs_of_use(&self.live, &self.to, &HashSet::new(), Databases::default(), with_open_files).await?;
+        let Some(signs) = signs else { return Ok(()) };
+        let why = format!(
+            "files that seemed unchanged may have to be replaced, and {signs}, so nothing was changed. Stop these \
+             programs, and repeat the restore"
+        );
+        Err(Error::other(why).during("restore", &self.to))
     }
 
     async fn build_and_publish(
@@ -130,7 +148,7 @@ impl Restore {
 
     /// Restore anything but a directory.
     async fn restore_file(&self) -> Result {
-        if self.target_equals_source().await? {
+        if self.found.is_some_and(|found| self.kept().contains(&found.ino)) {
             return Ok(());
         }
         let steps = StepSender { client: self.live.clone() };
@@ -166,16 +184,6 @@ impl Restore {
         steps.share(&self.source, made.ino).await?;
         metadata.apply(steps, made.ino).await?;
         Ok(made.ino)
-    }
-
-    async fn target_equals_source(&self) -> Result<bool> {
-        let Some(found) = &self.found else { return Ok(false) };
-        if found.size != self.source.size || found.mtime != self.source.mtime {
-            return Ok(false);
-        }
-        let detector = ChangeDetector::of(&self.live, &self.source, Some(found)).await?;
-        let top_path = b"";
-        Ok(detector.is_unchanged(top_path, &self.source, found))
     }
 }
 

@@ -50,7 +50,7 @@ impl Staging {
 
     /// The subcommand or the library has checked this before the upload too, but an upload can take hours.
     async fn check_users(&self) -> Result<(), Error> {
-        let Plan { path, tolerated, .. } = &self.plan;
+        let Plan { path, tolerated, kept, .. } = &self.plan;
         if self.existing != Existing::Replace || *tolerated == Tolerated::Everybody {
             return Ok(());
         }
@@ -58,7 +58,7 @@ impl Staging {
         let databases = Databases::at(client, path).await?;
         let what = if let Some(evidence) = databases.running.first() {
             format!("a database was started during the restore: {evidence}")
-        } else if *tolerated == Tolerated::Nobody && has_locks(client, path).await? {
+        } else if *tolerated == Tolerated::Nobody && has_locks(client, path, kept).await? {
             "a program has locked a file there during the restore".into()
         } else {
             return Ok(());

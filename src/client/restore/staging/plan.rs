@@ -5,6 +5,7 @@ use crate::restore::users::Tolerated;
 use crate::{Client, Error, ErrorKind, TreePath};
 use keelfs_fs::*;
 use keelfs_proxy::{Failure, ask};
+use std::collections::HashSet;
 
 #[derive(Clone)]
 pub struct Plan {
@@ -24,6 +25,8 @@ pub struct Plan {
     pub tolerated: Tolerated,
     /// Set if the restored tree is a partial copy of this directory in a snapshot.
     pub(in crate::restore) partial_copy_of: Option<Ino>,
+    /// The live inodes that the partial copy leaves as they are.
+    pub(in crate::restore) kept: HashSet<Ino>,
 }
 
 #[derive(Clone)]
@@ -87,6 +90,7 @@ impl Plan {
             is_backup,
             tolerated: Tolerated::Nobody,
             partial_copy_of: None,
+            kept: HashSet::new(),
         })
     }
 
@@ -107,6 +111,7 @@ impl Plan {
             is_backup,
             tolerated: Tolerated::Nobody,
             partial_copy_of: None,
+            kept: HashSet::new(),
         })
     }
 
