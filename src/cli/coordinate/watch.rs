@@ -26,8 +26,6 @@ use tokio::time::{Instant, timeout_at};
 const QUIET_TIME: Duration = Duration::from_millis(100);
 /// A burst ends after this time even if events keep coming.
 const BURST_TIME: Duration = Duration::from_secs(2);
-/// If failed runs have left more events than this, one `rescan` replaces them.
-const UNHANDLED_EVENTS_MAX: usize = 10_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 pub async fn watch(args: WatchArgs, output: Output) -> ExitResult {
@@ -117,8 +115,10 @@ async fn next_events(watcher: &mut Watcher) -> keelfs_client::Result<Vec<Event>>
 /// `--exec`: runs the command at the start, and after each burst of changes.
 ///
 /// No events are read while the command runs: the watcher continues from the nodes' history afterwards. If that history
-/// no longer reaches back far enough, the command gets a `rescan` event instead. The events of a failed run are passed
-/// to the next run again.
+/// no longer reaches back far enough, the command gets a `rescan` event instead.
+///
+/// A `rescan` also replaces the events of a failed run. The command may have handled some of them, so it could fail at
+/// the same event for ever.
 async fn run_after_changes(
     tree: &Client,
     mut watcher: Watcher,
@@ -141,16 +141,10 @@ async fn run_after_changes(
     loop {
         let status = run_in_shell(command, &lines(&events, output));
         let status = status.context(|| format!("cannot run {}", command.display()))?;
-        if status.success() {
-            events.clear();
-        } else {
-            warn(&format!(
-                "{} has failed with {status}; it gets its events again after the next change",
-                command.display()
-            ));
-        }
-        if events.len() > UNHANDLED_EVENTS_MAX {
-            events = vec![watcher.rescan(path)];
+        events.clear();
+        if !status.success() {
+            warn(&format!("{} has failed with {status}; it gets a rescan with the next change", command.display()));
+            events.push(watcher.rescan(path));
         }
 
         let next_burst = tokio::select! {
