@@ -4,17 +4,17 @@
 //! mount on this machine. For example, if the tree is mounted at `/srv/shared`, then `keelfs stat note` in
 //! `/srv/shared/app` means `/app/note` in that mount's cluster.
 //!
-//! A subcommand must never act on another file than the user means. So it fails if the mount shows another cluster, or
-//! if the mount's directory is no longer at that path in the tree.
+//! A subcommand must never act on another file than the user means. So it fails if the mount shows another cluster, if
+//! the mount's directory is no longer at that path in the tree, or if an absolute path also leads into a mount.
 
 use crate::cli::args::{GivenPath, RemoteArgs};
 use crate::cli::{find, paths};
 use keelfs_base::text::plain;
-use keelfs_client::{Client, TreePath};
+use keelfs_client::TreePath;
 use keelfs_fs::{FileKind, Ino, SNAPSHOTS_NAME};
 use keelfs_machine::console::{for_stderr, shell_word, warn};
 use keelfs_machine::error::{Exit, ExitError, ExitResult};
-use keelfs_machine::mounted_path::{MountedPath, local_target, our_mounts};
+use keelfs_machine::mounted_path::{Mount, MountedPath, local_target, origin_at, our_mounts};
 use keelfs_machine::remote::Remote;
 use rustix::fs::Statx;
 use std::io::ErrorKind;
@@ -65,24 +65,60 @@ pub async fn all(
     Ok((remote, paths))
 }
 
-/// Fails if a path could mean two files of the tree. With the mount point `/data`, `keelfs rm /data/x` could mean the
-/// tree's `/x` or its `/data/x`.
+/// Fails if an absolute path means another file to the programs of this machine. With the mount point `/data`, `keelfs
+/// lock /data/x` could mean the tree's `/x` or its `/data/x`. That holds even if neither exists, because the subcommand
+/// or another program may create them.
 async fn check_one_meaning(remote: &Remote, path: &TreePath) -> ExitResult {
-    let local: &Path = path.as_ref();
-    // The table of mounts is asked first, because a look at the path itself may have to wait for a mount.
-    if !our_mounts().any(|mount| local.parent().is_some_and(|parent| parent.starts_with(&mount.path))) {
+    if path.spelling().has_colon {
         return Ok(());
     }
-    let Some(found) = MountedPath::if_known(local) else { return Ok(()) };
-    let Ok(other) = in_tree(remote, local, &found).await else { return Ok(()) };
-    let tree = remote.tree().await?;
-    match (paths::inode(&tree, path).await?, paths::inode(&tree, &other).await?) {
-        (Some(one), Some(another)) if one != another => {
-            let why = format!("it could mean {path} or {other} of the tree; give a relative path in the mount");
-            Err(error(Exit::Usage, local, &why))
-        }
-        _ => Ok(()),
+    let Some((mount, as_local_path)) = local_meaning(path) else { return Ok(()) };
+    if let Some(origin) = &mount.origin
+        && remote.cluster().await?.as_u128() != origin.cluster
+    {
+        return Ok(());
     }
+    let scope = TreePath::new(&remote.client().scope())?;
+    let other = as_local_path.and_then(|whole| in_scope(&whole, &scope));
+    if other.as_ref() == Some(path) {
+        return Ok(());
+    }
+
+    // Usually the tree has nothing like the mount point's path. `hints` then adds the path that the user means.
+    let parent = path.split().map_or_else(TreePath::root, |(parent, _)| parent);
+    if paths::inode(&remote.tree().await?, &parent).await?.is_none() {
+        return Err(error(Exit::NotFound, path.as_ref(), "a path of the tree does not contain the mount point"));
+    }
+    let other =
+        other.map_or_else(|| format!("a file of the mount at {}", shown(&mount.entry.path)), |other| other.to_string());
+    let why = format!(
+        "it could mean {path} of the tree, or {other}; give a relative path in the mount, or a path of the tree with a \
+         colon before it"
+    );
+    Err(error(Exit::Usage, path.as_ref(), &why))
+}
+
+/// The mount into which `path` leads if it is read as a local path, and the path there from the root of the whole tree.
+/// That path is unknown if the mount does not answer.
+fn local_meaning(path: &TreePath) -> Option<(Mount, Option<TreePath>)> {
+    let local: &Path = path.as_ref();
+    let mounts: Vec<_> = our_mounts().collect();
+    if mounts.is_empty() {
+        return None;
+    }
+
+    // The table of mounts comes first, because a walk in a mount needs a majority, and the permissions.
+    let containing = mounts.into_iter().filter(|entry| local.starts_with(&entry.path));
+    let Some(entry) = containing.max_by_key(|entry| entry.path.as_os_str().len()) else {
+        // A symbolic link of this machine may lead into a mount.
+        let found = MountedPath::if_known(local)?;
+        let whole = found.whole();
+        return Some((found.mount, whole));
+    };
+    let below_top = local.strip_prefix(&entry.path).ok()?;
+    let mount = Mount { origin: origin_at(entry.path.clone()), entry };
+    let whole = mount.top().map(|top| top.join(below_top.as_os_str().as_bytes()));
+    Some((mount, whole))
 }
 
 /// Finds the mount of a local path. `None`: the argument is a path in the tree.
@@ -175,19 +211,6 @@ pub async fn examined(remote: &Remote, given: &GivenPath, path: &TreePath) -> Ex
         warn(&format!("the symbolic link {path} leads to no file of the tree, and is not followed; name its target"));
     }
     Ok(real)
-}
-
-/// Fails if an absolute path begins with a mount point, unless the tree has the mount point's path too.
-///
-/// The user means `/srv/shared/a` as a local path. But `mkdir --parents` would create `/srv/shared` in the tree, and
-/// `watch` would wait for it.
-pub async fn check_without_mount_point(tree: &Client, given: &GivenPath, action: &str) -> ExitResult {
-    let GivenPath::Tree(path) = given else { return Ok(()) };
-    let Some(as_local_path) = MountedPath::if_known(path.as_ref()) else { return Ok(()) };
-    match tree.metadata(&as_local_path.mount.entry.path).await {
-        Ok(_) => Ok(()),
-        Err(error) => Err(error.during(action, path).and("a path of the tree does not contain the mount point").into()),
-    }
 }
 
 /// Fails if the source is a local path, and the target is an absolute path that is a directory only on this machine.

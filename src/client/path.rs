@@ -25,13 +25,16 @@ pub struct Spelling {
     /// `current` is a link to `v2`, then `/srv/shared/current/` leads to `/v2` in the tree. `keelfs rm` and `keelfs mv`
     /// refuse such a path, because the user has not named `v2`.
     pub is_indirect: bool,
+    /// The path begins with a colon, so it is certainly no local path.
+    pub has_colon: bool,
 }
 
 impl Spelling {
     pub fn of(path: &[u8]) -> Spelling {
         let last = path.rsplit(|byte| *byte == b'/').find(|part| !part.is_empty());
         let ends_with_dot = matches!(last, Some(b"." | b".."));
-        Spelling { is_directory: ends_with_dot || path.ends_with(b"/"), ends_with_dot, is_indirect: false }
+        let is_directory = ends_with_dot || path.ends_with(b"/");
+        Spelling { is_directory, ends_with_dot, is_indirect: false, has_colon: path.starts_with(b":") }
     }
 }
 

@@ -24,7 +24,9 @@ impl GivenPath {
         }
         let without_colon = text.strip_prefix(b":").unwrap_or(text);
         if without_colon.starts_with(b"/") {
-            TreePath::new(without_colon).map(GivenPath::Tree).map_err(|why| why.to_string())
+            let path = TreePath::new(without_colon).map_err(|why| why.to_string())?;
+            let is_indirect = false;
+            Ok(GivenPath::Tree(path.spelled_as(text, is_indirect)))
         } else {
             Ok(GivenPath::Local(OsStr::from_bytes(text).into()))
         }

@@ -9,7 +9,8 @@ use crate::cli::args::{GivenPath, RemoteArgs, TxnArgs, TxnItem, TxnItems};
 use crate::cli::output::{Output, with_path};
 use crate::cli::{modes, paths, resolve};
 use keelfs_base::limits::TRANSACTION_BYTES_MAX;
-use keelfs_client::{Client, Transaction, TreePath};
+use keelfs_client::{Client, ErrorKind, Transaction, TreePath};
+use keelfs_fs::FileKind;
 use keelfs_machine::error::{Context, ExitError, ExitResult};
 use keelfs_machine::remote::Remote;
 use serde_json::json;
@@ -127,10 +128,16 @@ async fn check_given(remote: &Remote, item: &TxnItem<(GivenPath, TreePath)>) -> 
 async fn check_paths(tree: &Client, items: &[TxnItem<TreePath>]) -> ExitResult {
     for item in items {
         match item {
-            TxnItem::IfVersion(path, _)
-            | TxnItem::IfToken(path, _)
-            | TxnItem::Read(path, _)
-            | TxnItem::Write(path, _) => paths::check_file(tree, path).await?,
+            TxnItem::IfVersion(path, version) => {
+                paths::check_file(tree, path).await?;
+                // The version 0 asks only whether the name is free.
+                if *version != 0 {
+                    check_not_link(tree, path, items).await?;
+                }
+            }
+            TxnItem::IfToken(path, _) | TxnItem::Read(path, _) | TxnItem::Write(path, _) => {
+                paths::check_file(tree, path).await?;
+            }
             TxnItem::Remove(path) => paths::check_source(tree, path).await?,
             TxnItem::Rename(from, to) => {
                 paths::check_source(tree, from).await?;
@@ -139,6 +146,29 @@ async fn check_paths(tree: &Client, items: &[TxnItem<TreePath>]) -> ExitResult {
         }
     }
     Ok(())
+}
+
+/// Readers follow a symbolic link, but a check would compare the version of the link, and miss changes of its target.
+async fn check_not_link(tree: &Client, path: &TreePath, items: &[TxnItem<TreePath>]) -> ExitResult {
+    match tree.metadata(path).await {
+        Ok(found) if found.kind() == FileKind::Symlink => {}
+        Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.into()),
+        // The commit reports a path that is missing or unusable.
+        _ => return Ok(()),
+    }
+
+    // A deployment that switches `current` to another directory means the link itself.
+    let changes_link = items.iter().any(|item| match item {
+        TxnItem::Rename(from, to) => from == path || to == path,
+        TxnItem::Remove(removed) => removed == path,
+        _ => false,
+    });
+    if changes_link && paths::leads_to_directory(tree, path).await == Some(true) {
+        return Ok(());
+    }
+    Err(ExitError::usage(format!(
+        "cannot check {path}: it is a symbolic link, whose version stays the same when its target changes; name the target"
+    )))
 }
 
 /// At most `bytes_max + 1` bytes are read: the extra byte is enough for the transaction to be refused as too large.

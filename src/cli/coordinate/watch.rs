@@ -63,7 +63,6 @@ async fn begin(tree: &Client, args: &WatchArgs, path: &TreePath) -> ExitResult<W
     };
 
     let Some(kind) = kind else {
-        resolve::check_without_mount_point(tree, &args.path, "watch").await?;
         // With `--since`, a missing path may still have events: those of its past, up to its removal.
         if args.since.is_none() {
             warn(&format!("{path} does not exist yet; waiting for it"));

@@ -50,15 +50,10 @@ pub async fn mkdir(MkdirArgs { at: args, parents }: MkdirArgs, output: Output) -
     let (remote, path) = &resolve::path(&args.remote, &args.path).await?;
     access::check(remote, &args.path, path, Change::Create).await?;
     let create = async |client: &Client| {
-        if parents { create_with_parents(client, &args.path, path).await } else { Ok(client.create_dir(path).await?) }
+        if parents { Ok(client.create_dir_all(path).await?) } else { Ok(client.create_dir(path).await?) }
     };
     remote.with_tree(create).await?;
     confirm(output, path, "created")
-}
-
-async fn create_with_parents(client: &Client, given: &GivenPath, path: &TreePath) -> ExitResult {
-    resolve::check_without_mount_point(client, given, "create").await?;
-    Ok(client.create_dir_all(path).await?)
 }
 
 pub async fn mv(args: MvArgs, output: Output) -> ExitResult {

@@ -40,10 +40,39 @@ is me env -C mnt1/app keelfs lock lock --publish leader=me -- cat leader
 is 'lock moved' on_one_line ls mnt1/app
 is 'theirs theirs theirs theirs' on_one_line cat mnt1/{config,leader,new,moved}
 
-# The tree has the path of the mount point too, so an absolute path could mean two files.
-mkdir -p "mnt1$PWD/mnt1"
-touch "mnt1$PWD/mnt1/"{config,only}
-refused 'could mean' keelfs rm "$PWD/mnt1/config"
-test -e "mnt1$PWD/mnt1/config"
-keelfs rm "$PWD/mnt1/only"
-keelfs rm "mnt1$PWD/mnt1/config"
+# The version of a link says nothing about the file that readers get.
+ln -s config mnt1/settings
+version=$(keelfs stat /settings --version-only)
+refused 'symbolic link' keelfs txn --if "/settings=$version" --write /result=/dev/null
+refused 'symbolic link' keelfs txn --if "mnt1/settings=$version" --mv /new=/settings
+exits_with 3 keelfs txn --if /settings=0 --write /result=/dev/null
+
+# A link to a directory can be checked where it is switched.
+version=$(keelfs stat /link --version-only)
+refused 'symbolic link' keelfs txn --if "/link=$version" --write /result=/dev/null
+test ! -e mnt1/result
+keelfs txn --if "/link=$version" --mv /settings=/link
+
+# The tree has the path of the mount point too, so an absolute path could mean two files, whichever of them exist.
+twin=mnt1$PWD/mnt1
+mkdir -p "$twin" "mnt1$PWD/alias"
+ln -s mnt1 alias
+touch "$twin/"{config,only}
+for path in "$PWD/"{mnt1/{config,only,leader,missing},mnt1,alias/leader}; do
+    refused 'could mean' keelfs rm "$path"
+    refused 'could mean' keelfs write "$path" /dev/null
+    refused 'could mean' keelfs lock "$path" -- true
+done
+refused 'mount point' keelfs mkdir --parents "$PWD/mnt1/a/b"
+is 'config only' on_one_line ls "$twin"
+
+# A colon or a relative path says which file is meant.
+keelfs rm ":$PWD/mnt1/only"
+keelfs rm "$twin/config"
+is '' ls "$twin"
+
+# A directory that is mounted at its own path has one meaning.
+mkdir "mnt1$PWD/same"
+mounted same "$NODE1:$PWD/same"
+echo one | keelfs write "$PWD/same/file"
+is one cat same/file
