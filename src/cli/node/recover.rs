@@ -23,6 +23,7 @@ use keelfs_node::{DataDirectory, witness};
 use keelfs_proxy::NodeStatus;
 use keelfs_raft::{LogEnd, LostData, lead_alone, log_end};
 use serde_json::{Value, json};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use uuid::Uuid;
@@ -154,8 +155,7 @@ async fn check_other_nodes(directory: &DataDirectory, log_end: &LogEnd, keys: Op
 
     // Somebody may have recovered the cluster on another machine, whose node then has a new cluster id.
     let any_cluster = Remote::to(addresses.clone(), Uuid::nil(), keys.clone(), RESPONSE_TIMEOUT)?;
-    let statuses = addresses.iter().map(|address| any_cluster.status_of(*address, Instant::now() + RESPONSE_TIMEOUT));
-    let running: Vec<NodeStatus> = join_all(statuses).await.into_iter().flatten().collect();
+    let running = running_nodes(&any_cluster, &addresses).await;
     if let Some(new) = running.iter().find(|other| lineage::supersedes(other.cluster, directory.cluster)) {
         return Err(ExitError::failed(format!(
             "this cluster was recovered already, as cluster {} at {}: join it as a new node (docs/recovery.md)",
@@ -167,26 +167,46 @@ async fn check_other_nodes(directory: &DataDirectory, log_end: &LogEnd, keys: Op
     let old_cluster = Remote::to(addresses, directory.cluster, keys, 2 * MAJORITY_TIMEOUT)?;
     check_majority_is_lost(directory, old_cluster).await?;
 
-    // The old cluster's running nodes may still forbid the recovery. A data node may have newer data. A witness is
-    // never the better one to recover from, but its vote may give the old cluster a majority once this node runs again.
+    // The old cluster's running nodes may still forbid the recovery. A data node may have newer data, whereas a witness
+    // is never the better one to recover from. A node that does not prove to be a witness is compared too.
     let survivors: Vec<_> = running.iter().filter(|other| other.cluster == directory.cluster).collect();
-    let is_majority_with_this_node = survivors.len() + 1 > directory.members.len() / 2;
-    for survivor in survivors {
+    let mut names = Vec::new();
+    for survivor in &survivors {
         let NodeStatus { node, address, .. } = survivor;
         let metrics = any_cluster.client().metrics_of(*node, *address, Instant::now() + RESPONSE_TIMEOUT).await;
-        let is_known_witness = metrics.is_some_and(|metrics| is_witness(&metrics, *node));
-        if !is_known_witness {
+        if metrics.is_some_and(|metrics| is_witness(&metrics, *node)) {
+            names.push(format!("the witness at {address}"));
+        } else {
             check_survivor(survivor, log_end)?;
-        } else if is_majority_with_this_node {
-            return Err(ExitError::failed(format!(
-                "the witness at {address} is running, and has a majority with this node: start this node again. If the \
-                 node cannot start, because its data is old or damaged, stop the witness and repeat this command. That \
-                 gives up all changes after entry {}",
-                log_end.last.index
-            )));
+            names.push(format!("node {node} at {address}"));
         }
     }
+    if names.is_empty() {
+        return Ok(());
+    }
+
+    // All survivors vote, so this refusal does not depend on their kinds.
+    let names = names.join(" and ");
+    let is_majority_with_this_node = survivors.len() + 1 > directory.members.len() / 2;
+    if is_majority_with_this_node {
+        return Err(ExitError::failed(format!(
+            "the old cluster has a majority with this node: start this node again. If the node cannot start, because \
+             its data is old or damaged, stop {names}, and repeat this command. That gives up all changes after entry {}",
+            log_end.last.index
+        )));
+    }
+    warn(&format!("the old cluster still runs {names}; its nodes stop when they reach the new cluster"));
     Ok(())
+}
+
+/// A node counts as lost only if it has missed two requests, because a busy node may be late.
+async fn running_nodes(remote: &Remote, addresses: &[SocketAddr]) -> Vec<NodeStatus> {
+    let ask = async |address| remote.status_of(address, Instant::now() + RESPONSE_TIMEOUT).await.ok();
+    let statuses = addresses.iter().map(async |address| match ask(*address).await {
+        None => ask(*address).await,
+        status => status,
+    });
+    join_all(statuses).await.into_iter().flatten().collect()
 }
 
 async fn check_majority_is_lost(directory: &DataDirectory, remote: Remote) -> ExitResult {
@@ -218,9 +238,6 @@ fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_en
             "node {node} at {address} is running and has newer data: entry {other}, and this node only {own}; {advice}"
         )));
     }
-    warn(&format!(
-        "node {node} at {address} is still running, with entry {other}; it will stop when it reaches the new cluster"
-    ));
     Ok(())
 }
 

@@ -10,8 +10,16 @@ echo newer | keelfs write /file
 keelfs cluster kill 2
 refused "node 1 at $NODE1 is running and has newer data" keelfs recover --data cluster/node-3 --yes
 
-# Without that node, the recovery works, and can be repeated.
+# A node that runs with older data may be a witness, and votes in any case.
 keelfs cluster kill 1
+served stale --data cluster/node-3
+stale=$!
+soon keelfs metrics --node "$NODE3"
+refused 'has a majority with this node' keelfs recover --data cluster/node-1 --yes
+kill -KILL "$stale"
+wait "$stale" || true
+
+# Without other nodes, the recovery works, and can be repeated.
 keelfs recover --data cluster/node-3 --yes
 keelfs recover --data cluster/node-3 --yes
 
