@@ -8,8 +8,13 @@
 //! under another node's lease. The name of a member means one node, but a name that a user gives may lead to several,
 //! as with round robin in DNS. So such a name [never switches](record_given) between its addresses.
 //!
+//! An address that accepts connections may still lead to another node, as when a router forwards its port to the first
+//! of two machines. So members get [distinct](distinct_addresses) main addresses, and a caller that meets the wrong
+//! process tries the [other addresses](other_addresses).
+//!
 //! The records belong to the process, as the names do. Another process needs [all addresses](all_addresses).
 
+use super::address::NodeAddress;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -44,7 +49,7 @@ struct Host {
 impl Host {
     fn in_order(&self) -> Vec<SocketAddr> {
         let mut addresses = self.addresses.clone();
-        addresses.sort_by_key(|address| Some(*address) != self.working);
+        addresses.sort_by_key(|address| (Some(*address) != self.working, *address != self.main));
         addresses
     }
 
@@ -119,6 +124,39 @@ fn host_at(main: SocketAddr) -> Option<Host> {
 /// The addresses that a link to this main address tries, in their order.
 pub fn all_addresses(main: SocketAddr) -> Vec<SocketAddr> {
     host_at(main).map_or(vec![main], |host| host.in_order())
+}
+
+/// The addresses of the same node beside the one that [`connect`] has reached last.
+pub(super) fn other_addresses(main: SocketAddr) -> Vec<SocketAddr> {
+    let host = host_at(main).filter(|host| host.is_one_node);
+    host.map_or_default(|host| host.in_order().split_off(1))
+}
+
+/// `members` has the name and the main address of each member. Returns their main addresses, after replacing each that
+/// another member's name has too, where possible.
+pub fn distinct_addresses(members: &[(NodeAddress, SocketAddr)]) -> Vec<SocketAddr> {
+    let mut names = NAMES.lock();
+    let mut all = Vec::new();
+    for (name, main) in members {
+        all.extend(names.get(&name.to_string()).map_or_else(|| vec![*main], |host| host.addresses.clone()));
+    }
+    let is_shared = |address: &SocketAddr| all.iter().filter(|other| *other == address).count() > 1;
+
+    let mut mains = Vec::new();
+    for (name, main) in members {
+        let Some(host) = names.get_mut(&name.to_string()) else {
+            mains.push(*main);
+            continue;
+        };
+        if is_shared(&host.main)
+            && let Some(own) = host.addresses.iter().find(|address| !is_shared(address))
+        {
+            host.main = *own;
+            host.working = None;
+        }
+        mains.push(host.main);
+    }
+    mains
 }
 
 pub(super) async fn connect(main: SocketAddr) -> Result<TcpStream> {
@@ -197,7 +235,7 @@ mod tests {
             assert_eq!(look_up("two.test", &[two, shared]), two);
             assert_eq!(look_up("alias.test", &[shared, one]), shared);
         }
-        assert_eq!([all_addresses(shared), all_addresses(two)], [[shared, one], [shared, two]]);
+        assert_eq!([all_addresses(shared), all_addresses(two)], [[shared, one], [two, shared]]);
         assert_eq!(all_addresses(look_up("two.test", &[two])), [two], "the name has lost an address");
     }
 

@@ -57,7 +57,7 @@ mod wire;
 mod writer;
 
 pub use address::{LookupError, NodeAddress, NodeList, Resolver};
-pub use dial::all_addresses;
+pub use dial::{all_addresses, distinct_addresses};
 pub use frame::PROTOCOL;
 pub use identity::{AdmissionCheck, Caller, Identity, NodeId, Rejection, Start};
 pub use keys::{Keys, Limit, Role};

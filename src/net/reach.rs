@@ -5,13 +5,15 @@
 //! addresses, and addresses such as 127.0.0.1, which lead each member to its own machine.
 
 use super::address::{LOOKUP_FAILED, NodeAddress};
-use super::dial::connect;
+use super::dial::{connect, other_addresses};
 use super::wire::listen;
+use futures_util::FutureExt;
+use futures_util::future::select_ok;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
@@ -55,13 +57,22 @@ pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOn
 pub async fn reaches(address: &NodeAddress, token: Uuid) -> Result<(), String> {
     let attempt = async {
         let address = address.looked_up().await.map_err(|e| e.to_string())?;
-        let mut stream = connect(address).await.map_err(|e| e.to_string())?;
-        let mut received = [0; 16];
-        let read = timeout(REACH_TIME / 2, stream.read_exact(&mut received)).await;
-        let has_token = matches!(read, Ok(Ok(_))) && received == *token.as_bytes();
+        let stream = connect(address).await.map_err(|e| e.to_string())?;
+        // The first address of the name may lead to a member's machine, and only another one to the new machine.
+        let mut checks = vec![sends(stream, token).boxed()];
+        for other in other_addresses(address) {
+            checks.push(async move { sends(TcpStream::connect(other).await?, token).await }.boxed());
+        }
+        let has_token = matches!(timeout(REACH_TIME / 2, select_ok(checks)).await, Ok(Ok(_)));
         if has_token { Ok(()) } else { Err(TAKEN.to_string()) }
     };
     timeout(REACH_TIME, attempt).await.unwrap_or_else(|_| Err("no response".into()))
+}
+
+async fn sends(mut stream: TcpStream, token: Uuid) -> io::Result<()> {
+    let mut received = [0; 16];
+    stream.read_exact(&mut received).await?;
+    if received == *token.as_bytes() { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
 }
 
 #[cfg(test)]

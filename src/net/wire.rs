@@ -49,6 +49,13 @@ pub enum Unsent {
     Dropped,
 }
 
+#[derive(Clone, Copy)]
+pub(super) enum Target {
+    /// Any address that this [main address](super::dial) stands for.
+    Main(SocketAddr),
+    Exactly(SocketAddr),
+}
+
 pub trait Dialer: 'static {
     fn dial(&self, address: SocketAddr, unsent: Unsent) -> BoxFuture<'static, Result<Wire>>;
 }
@@ -74,14 +81,18 @@ pub fn dial_through(dialer: Rc<dyn Dialer>) {
 ///
 /// Entries count as heartbeats too, and a slow link may need minutes for those that wait in the socket. So these are
 /// dropped when their connection is closed.
-pub(super) fn dial(address: SocketAddr, purpose: Purpose) -> BoxFuture<'static, Result<Wire>> {
+pub(super) fn dial(target: Target, purpose: Purpose) -> BoxFuture<'static, Result<Wire>> {
     let unacknowledged_max = if purpose == Purpose::Control { CONTROL_UNACKNOWLEDGED_MAX } else { UNACKNOWLEDGED_MAX };
     let unsent = if purpose == Purpose::Append { Unsent::Dropped } else { Unsent::Delivered };
     if let Some(dialer) = DIALER.with_borrow(Clone::clone) {
+        let (Target::Main(address) | Target::Exactly(address)) = target;
         return dialer.dial(address, unsent);
     }
     Box::pin(async move {
-        let stream = connect(address).await?;
+        let stream = match target {
+            Target::Main(address) => connect(address).await?,
+            Target::Exactly(address) => TcpStream::connect(address).await?,
+        };
         if unsent == Unsent::Dropped {
             sockopt::set_socket_linger(&stream, Some(Duration::ZERO))?;
         }

@@ -9,17 +9,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use super::connection::Connection;
 use super::state::LinkState;
+use crate::dial;
 use crate::handshake::{self, Hello};
 use crate::message::{NOTHING_LISTENS, NetError};
 use crate::tls;
 use crate::tls_error::DateError;
-use crate::wire;
+use crate::wire::{self, Target};
 
 /// Time limit of one connection attempt, whatever the deadline of the call is.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
+/// A silent further address must not delay the report of a refusal until the caller has given up.
+const OTHER_ADDRESS_TIME: Duration = Duration::from_secs(1);
 
 type ConnectionGuard = OwnedMutexGuard<Option<Connection>>;
 
@@ -48,15 +52,29 @@ impl LinkState {
     }
 
     async fn connect(&self) -> Result<Connection, NetError> {
+        let refusal = match self.connect_to(Target::Main(self.address)).await {
+            Err(refusal @ NetError::Handshake { .. }) => refusal,
+            result => return result,
+        };
+        // The refusal may come from another process than the one that the name means.
+        for address in dial::other_addresses(self.address) {
+            if let Ok(Ok(connection)) = timeout(OTHER_ADDRESS_TIME, self.connect_to(Target::Exactly(address))).await {
+                return Ok(connection);
+            }
+        }
+        Err(refusal)
+    }
+
+    async fn connect_to(&self, target: Target) -> Result<Connection, NetError> {
         let address = self.address;
-        match tokio::time::timeout(CONNECT_TIME, self.connect_and_shake_hands()).await {
+        match timeout(CONNECT_TIME, self.connect_and_shake_hands(target)).await {
             Ok(Ok(connection)) => Ok(connection),
             Ok(Err(e)) => Err(connect_error(address, &e)),
             Err(_elapsed) => Err(NetError::Connect { address, why: "no response".into() }),
         }
     }
 
-    async fn connect_and_shake_hands(&self) -> std::io::Result<Connection> {
+    async fn connect_and_shake_hands(&self, target: Target) -> std::io::Result<Connection> {
         let hello = Hello {
             cluster: self.own.cluster,
             node: self.own.node,
@@ -65,7 +83,7 @@ impl LinkState {
             expected: self.expected,
         };
 
-        let wire = wire::dial(self.address, self.purpose).await?;
+        let wire = wire::dial(target, self.purpose).await?;
         let (mut wire, certificate) = match &self.own.keys {
             Some(keys) => {
                 let (encrypted, certificate) = Box::pin(tls::connect(wire, keys)).await?;

@@ -7,7 +7,7 @@ use super::{ClusterClient, Route, SendTo};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use keelfs_net::keys::LedgerPart;
-use keelfs_net::{Link, NodeId, gossip, lineage};
+use keelfs_net::{Link, NodeAddress, NodeId, distinct_addresses, gossip, lineage};
 use keelfs_protocol::links::{ConnectionKind, Destination};
 use keelfs_protocol::{Failure, GetRoster, Roster};
 use std::collections::BTreeMap;
@@ -66,12 +66,13 @@ impl ClusterClient {
         let mut lookups = Vec::new();
         for (&node, entry) in &roster.nodes {
             lookups.push(async move {
-                let name = entry.member.address.parse().ok()?;
+                let name: NodeAddress = entry.member.address.parse().ok()?;
                 let resolved = timeout_at(deadline.into(), self.inner.resolver.looked_up(&name)).await.ok()?;
-                resolved.map(|address| (node, address))
+                resolved.map(|address| (node, (name, address)))
             });
         }
-        join_all(lookups).await.into_iter().flatten().collect()
+        let (nodes, members): (Vec<_>, Vec<_>) = join_all(lookups).await.into_iter().flatten().unzip();
+        nodes.into_iter().zip(distinct_addresses(&members)).collect()
     }
 
     pub async fn witnesses(&self, deadline: Instant) -> Result<Vec<NodeId>, Failure> {

@@ -176,6 +176,12 @@ fn each_address_of_a_name_is_tried() {
 
 /// Holds [Q1].
 #[test]
+fn a_node_is_found_although_the_first_address_of_its_name_leads_to_another() {
+    script(&Cluster::start(1, []), include_str!("stalls/shared-address.sh"));
+}
+
+/// Holds [Q1].
+#[test]
 fn a_slow_link_makes_no_request_fail_or_repeat() {
     script(&Cluster::start(1, []), include_str!("stalls/slow-link.sh"));
 }
