@@ -189,9 +189,9 @@ fn a_hold_is_a_notice_with_the_features_that_wait() {
         whats(&reports, &roster(1..=5))
     };
     let held = |what: &str| [(Severity::Notice, None, format!("the format is held at {what}"))];
-    assert_eq!(notices(17, 17), held("17, and no feature waits yet"));
-    let waiting = "expiries that are safe in moves, links and transactions";
-    assert_eq!(notices(17, 18), held(&format!("17 instead of 18, so these features wait: {waiting}")));
+    assert_eq!(notices(18, 18), held("18, and no feature waits yet"));
+    let waiting = "the current rules of expiry, and expiring files in snapshots";
+    assert_eq!(notices(18, 19), held(&format!("18 instead of 19, so these features wait: {waiting}")));
     assert_eq!(notices(98, 99), held("98 instead of 99, so these features wait: those of format 99"));
 }
 
@@ -202,9 +202,9 @@ fn a_node_that_is_too_old_for_the_others_is_a_warning() {
         reports[1].version = Some(version.into());
         whats(&reports, &roster(1..=5)).remove(0)
     };
-    let (severity, _, what) = first_problem("0.10.0");
-    assert!(severity == Severity::Warning && what.contains("node 2 runs keelfs 0.10.0"), "{what}");
-    assert_eq!(first_problem("0.11.0").0, Severity::Notice);
+    let (severity, _, what) = first_problem("0.11.0");
+    assert!(severity == Severity::Warning && what.contains("node 2 runs keelfs 0.11.0"), "{what}");
+    assert_eq!(first_problem("0.12.0").0, Severity::Notice);
 }
 
 #[test]

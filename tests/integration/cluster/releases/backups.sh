@@ -1,6 +1,6 @@
 # The backup and the increment of each release are restored into one new cluster.
 
-find_samples backups.tar.xz 9
+find_samples backups.tar.xz 10
 mounted mnt "$NODE1"
 
 for sample in "${SAMPLES[@]}"; do

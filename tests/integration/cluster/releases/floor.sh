@@ -12,7 +12,7 @@ import json, sys
 print(next(node[sys.argv[2]] or 0 for node in json.load(sys.stdin) if node["host"] == sys.argv[1]))' "127.0.0.1:2310$1" "$2"
 }
 
-# has_risen: node 1 has format 17. Until then, this notes its index, because no command tells the index of the rise.
+# has_risen: node 1 has format 18. Until then, this notes its index, because no command tells the index of the rise.
 before_rise=0
 has_risen() {
     local applied format
@@ -20,7 +20,7 @@ has_risen() {
     applied=$(field 1 applied) || return
     format=$(metric 1 state_format) || return
     [ "$format" != 16 ] || before_rise=$applied
-    [ "$format" = 17 ]
+    [ "$format" = 18 ]
 }
 
 # has_snapshot NODE: the node has a Raft snapshot after all entries that were seen at format 16. The sample has no snapshot.
@@ -49,7 +49,7 @@ soon has_risen
 wait "$writer"
 are_intact
 for node in 1 2; do
-    soon is 17 metric "$node" state_format
+    soon is 18 metric "$node" state_format
     is 1 metric "$node" state_format_held
     is 0 metric "$node" delegations
     soon has_snapshot "$node"
@@ -57,9 +57,9 @@ done
 
 # With all members, only the hold keeps the format.
 served node-3 --data stored/node-3
-soon is 17 metric 3 state_format
+soon is 18 metric 3 state_format
 soon has_snapshot 3
-is 17 metric 1 state_format
+is 18 metric 1 state_format
 
 keelfs member release-format
 newest=$(metric 1 state_format_supported)

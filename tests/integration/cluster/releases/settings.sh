@@ -1,6 +1,6 @@
 # A node reads the keelfs.toml of each package, and gets as far as its data directory, which is missing.
 
-find_samples keelfs.toml 9
+find_samples keelfs.toml 10
 keelfs keys create authority
 keelfs keys node authority keys
 

@@ -1,7 +1,7 @@
 # Node 2 was away while node 1 and the witness, node 3, stored files. Now node 1 is lost, so the files must come from the witness.
 
 use_private_network
-find_samples witness.tar.zst 5
+find_samples witness.tar.zst 6
 
 for sample in "${SAMPLES[@]}"; do
     unpack "$sample/witness.tar.zst" node-2 node-3
