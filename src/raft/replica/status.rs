@@ -94,9 +94,16 @@ impl Replica {
     /// node knows only its own disk.
     pub fn writable_bytes(&self) -> u64 {
         match self.leading() {
-            Ok(_) => self.parts.disks.writable(&self.parts.voters()),
+            Ok(_) => self.parts.disks.writable(&self.parts.voters()).unwrap_or(0),
             Err(_) => self.parts.disks.free_space().free,
         }
+    }
+
+    /// The free bytes for `df`. Unlike in [`Replica::writable_bytes`], a leader without a majority reports its own disk,
+    /// as any other node does: an outage must not look like a full disk.
+    pub fn free_bytes(&self) -> u64 {
+        let of_majority = self.leading().ok().and_then(|_| self.parts.disks.writable(&self.parts.voters()));
+        of_majority.unwrap_or_else(|| self.parts.disks.free_space().free)
     }
 
     /// Leader only: the bytes that the leader can promise to mounts with write-behind. Unlike

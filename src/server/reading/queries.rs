@@ -40,14 +40,14 @@ impl Reader {
         }
     }
 
-    /// The free bytes are those that a majority's disks have space for, which only the leader knows. If the leader does
-    /// not answer, a follower reports the free space of its own disk.
+    /// The free bytes are those that a majority's disks have space for, which only the leader knows. Without a
+    /// majority, a node reports the free space of its own disk.
     ///
     /// The total is not the size of a disk, but the free bytes plus the bytes of this node's log.
     pub(crate) async fn capacity(&self, deadline: Instant) -> Capacity {
         let free_bytes = match self.leader.writable_bytes(deadline).await {
             Some(bytes) => bytes,
-            None => self.replica.writable_bytes(),
+            None => self.replica.free_bytes(),
         };
         Capacity { total_bytes: free_bytes.saturating_add(self.replica.status().log_bytes), free_bytes }
     }

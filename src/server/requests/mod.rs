@@ -108,7 +108,7 @@ impl Server {
             Request::AwaitLocks(wait) => self.await_locks(wait).boxed().await,
             Request::AwaitEvents(wait) => respond::<AwaitEvents>(self.await_events(wait).boxed().await),
             Request::GetCapacity(get) => respond::<GetCapacity>(Ok(reader.capacity(deadline(get.wait_ms)).await)),
-            Request::GetWritable(_) => respond::<GetWritable>(Ok(replica.writable_bytes())),
+            Request::GetWritable(_) => respond::<GetWritable>(Ok(replica.free_bytes())),
             Request::ListOpenFiles(_) => self.open_files().await,
             Request::MayRest(question) => self.may_idle(question),
             Request::ReportOpenFiles(report) => self.receive_open_files(report),

@@ -57,13 +57,10 @@ impl Disks {
         witnesses.into_iter().filter_map(|node| self.free_at(node, in_flight)).min().unwrap_or(u64::MAX)
     }
 
-    /// The bytes that a majority has space for. A voter without a recent report counts as full.
-    pub fn writable(&self, voters: &Voters) -> u64 {
-        if voters.is_empty() {
-            self.free_space().free
-        } else {
-            voters.reached(|node| Some(self.free_at(node, 0).unwrap_or(0))).unwrap_or(0)
-        }
+    /// The bytes that a majority has space for. A voter without a recent report counts as full. `None`: no majority has
+    /// reported recently.
+    pub fn writable(&self, voters: &Voters) -> Option<u64> {
+        if voters.is_empty() { Some(self.free_space().free) } else { voters.reached(|node| self.free_at(node, 0)) }
     }
 
     fn is_witness(&self, node: NodeId) -> bool {

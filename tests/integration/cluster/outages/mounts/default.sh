@@ -2,6 +2,7 @@
 
 # A start script asks for its file, and waits for much longer than the mount's timeout.
 echo precious >mnt1/config
+keelfs member lead 1
 keelfs cluster kill 2 3
 soon refused 'no majority' keelfs ls / --timeout 1s
 ([ -e mnt1/config ] || touch missing) &
@@ -9,6 +10,8 @@ script=$!
 soon grep -q 'waits for a majority' cluster/mount-1.log
 refused 'mnt1 does not respond' keelfs doctor
 exits_with 5 keelfs update mnt1/config -- cat
+# By now, the leader knows the space of no other disk. That must not look like a full disk.
+[ "$(stat --file-system --format %a mnt1)" -gt 0 ]
 kill -0 "$script"
 keelfs cluster restart 2 3
 wait "$script"
