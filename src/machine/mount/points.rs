@@ -7,13 +7,15 @@ use super::probe::{Health, health};
 use crate::console::{shell_word, warn};
 use crate::error::{Context, Exit, ExitError, ExitResult};
 use crate::host::{fstab, mounts};
-use crate::process::programs;
-use crate::process::within;
+use crate::process::{forked, programs, within};
 use keelfs_base::timing::MOUNT_SYNC_TIMEOUT;
 pub use keelfs_fuse::Unmount;
 use keelfs_fuse::table::{is_automounted, mounted_at};
 use keelfs_fuse::{ForeignMarker, try_unmount};
-use rustix::fs::{Access, access};
+use rustix::fs::{Access, Mode, OFlags, access, fsync, open};
+use rustix::io::Errno;
+use std::ffi::CString;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 const DEVICE: &str = "/dev/fuse";
@@ -58,12 +60,14 @@ pub fn sync(path: &Path) -> std::io::Result<()> {
     if !mounted_at(path).is_some_and(|entry| entry.has("write-behind")) {
         return Ok(());
     }
-    let path = path.to_owned();
-    let synced = within(MOUNT_SYNC_TIMEOUT, move || std::fs::File::open(path)?.sync_all());
-    match synced {
-        None => Err(rustix::io::Errno::TIMEDOUT.into()),
-        Some(Err(error)) if error.raw_os_error() == Some(libc::ENOTCONN) => Ok(()),
-        Some(result) => result,
+    let name = CString::new(path.as_os_str().as_bytes())?;
+    let sync_root = move || fsync(open(name.as_c_str(), OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?);
+    // SAFETY: with a C string, `open` and `fsync` only make system calls.
+    let by_child = unsafe { forked::within(MOUNT_SYNC_TIMEOUT, &sync_root) };
+    match by_child.or_else(|| within(MOUNT_SYNC_TIMEOUT, sync_root)) {
+        None => Err(Errno::TIMEDOUT.into()),
+        Some(Err(Errno::NOTCONN)) => Ok(()),
+        Some(result) => Ok(result?),
     }
 }
 

@@ -2,20 +2,18 @@
 //! reply.
 
 use crate::host::mount_table::Device;
-use crate::process::within;
+use crate::process::{forked, within};
 use keelfs_fuse::table::{MountEntry, mounted_at};
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// While a request waits, no second one is made for that path and device. Otherwise, during an outage, each call of
 /// [`health_on`] would leave one more thread waiting.
@@ -62,38 +60,12 @@ pub(crate) fn health_on(path: &Path, device: Option<Device>) -> Health {
     result.map_or(Health::Silent, health_of)
 }
 
-/// Like [`health_on`], for a subcommand that must end in time. Once the process of a mount has read a request, not even
-/// SIGKILL ends the wait for the reply. A waiting thread would keep this process from exiting, so that cron would never
-/// send its output. So a child makes the request, and stays behind if the mount hangs.
+/// Like [`health_on`], for a subcommand that must end in time, so that cron sends its output.
 pub fn health_by_child(path: &Path, device: Option<Device>) -> Health {
     let Ok(name) = CString::new(path.as_os_str().as_bytes()) else { return Health::Unreachable };
-    // SAFETY: the child only makes system calls. It allocates nothing, takes no lock, and never returns.
-    match unsafe { libc::fork() } {
-        0 => unsafe {
-            // The reader of this process's output waits until the child has closed that pipe too.
-            libc::syscall(libc::SYS_close_range, 0, u32::MAX, 0);
-            let result = request_attributes(name.as_c_str(), device);
-            libc::_exit(result.err().map_or(0, Errno::raw_os_error))
-        },
-        pid @ 1.. if let Some(child) = Pid::from_raw(pid) => health_of(result_of(child)),
-        _ => health_on(path, device),
-    }
-}
-
-/// The child's exit code is an error number.
-fn result_of(child: Pid) -> Result<(), Errno> {
-    let deadline = Instant::now() + RESPONSE_TIMEOUT;
-    loop {
-        if let Some((_, status)) = waitpid(Some(child), WaitOptions::NOHANG)? {
-            let code = status.exit_status().ok_or(Errno::INTR)?;
-            return if code == 0 { Ok(()) } else { Err(Errno::from_raw_os_error(code)) };
-        }
-        if Instant::now() >= deadline {
-            let _ = kill_process(child, Signal::KILL);
-            return Err(Errno::TIMEDOUT);
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+    // SAFETY: with a C string, `request_attributes` only makes system calls.
+    let result = unsafe { forked::within(RESPONSE_TIMEOUT, || request_attributes(name.as_c_str(), device)) };
+    result.map_or_else(|| health_on(path, device), health_of)
 }
 
 fn health_of(result: Result<(), Errno>) -> Health {

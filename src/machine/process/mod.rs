@@ -4,6 +4,7 @@
 //! remaining modules set up this process itself.
 
 pub mod children;
+pub(crate) mod forked;
 pub(crate) mod interruption;
 pub(crate) mod oom;
 pub mod programs;

@@ -28,12 +28,19 @@ cable down
 cut=$SECONDS
 soon grep -q 'waits for a majority' away.log
 
+# This lookup holds the kernel's lock of the root directory.
+cat away/unknown &
+seeker=$!
+
 # Callers can be ended, also if their exit releases a lock or writes the pages of SQLite's index.
 exits_with 124 timeout 2 cat away/app/plain
 kill -TERM "$locker"
 kill -KILL "$killed"
 soon test ! -e "/proc/$locker/fd/0"
 soon test ! -e "/proc/$killed/fd/0"
+
+# `keelfs umount` gives up, although its sync waits for that lock.
+(exits_with 5 keelfs umount away && touch given-up) &
 
 # df answers, also for other users and for a bind mount.
 as_nobody timeout 60 df away &
@@ -54,7 +61,9 @@ as_nobody getfattr -n user.secret bound >attribute.out 2>&1 &
 getter=$!
 
 sleep $((cut + 40 > SECONDS ? cut + 40 - SECONDS : 15))
+soon test -e given-up
 cable up
+exits_with 1 wait "$seeker"
 for kind in "${services[@]}"; do
     continues "$kind"
     is stored sort -u "$kind.out"
