@@ -215,7 +215,7 @@ requests! {
     /// Get up to `count_max` [waiting lock requests](fs::State::lock_waits) of a session, and the hash of that list.
     /// `seen` is the hash from the previous response. The node responds when the hash differs, or the time is up.
     AwaitLocks { session: SessionId, seen: u128, count_max: u16, wait_ms: u32 } -> LockWaits((Vec<fs::LockWait>, u128));
-    /// Get the names of the systemd units on the node's machine that start after its mounts, and do not run.
+    /// Get the services and containers on the node's machine that need its mounts, and do not work.
     GetUnitsDown {} -> Labels(Vec<String>);
 }
 

@@ -3,12 +3,13 @@
 //! The kernel shows which containers run (see `workloads`). But only the engine knows why a container does not run, can
 //! start it, and can stop it for good.
 
-use super::workloads::namespace_of;
+use super::workloads::{namespace_of, start_of};
 use super::{manager, units};
 use crate::error::{ExitError, ExitResult};
 use crate::process::oom;
 use crate::process::programs::{self, ANSWER_TIMEOUT};
 use humantime::format_rfc3339_nanos;
+use keelfs_base::uptime::since_boot;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::fmt;
@@ -49,6 +50,8 @@ pub struct Container {
     /// 0 if the container does not run.
     pub pid: u32,
     pub exit_code: i64,
+    /// The container has a health check, which has failed or has not passed yet.
+    pub lacks_health: bool,
     /// The last start has failed. Podman 4.3 does not report that.
     pub has_error: bool,
     /// The last start may have failed for lack of a volume, or of a container whose namespace this one shares.
@@ -159,6 +162,7 @@ impl Engine {
             status: text(&state["Status"]),
             pid: state["Pid"].as_u64().and_then(|pid| pid.try_into().ok()).unwrap_or(0),
             exit_code: state["ExitCode"].as_i64().unwrap_or(0),
+            lacks_health: matches!(state["Health"]["Status"].as_str(), Some("starting" | "unhealthy")),
             has_error,
             may_have_lacked_volume: names_volume || names_namespace,
             has_missed_restart: self == Engine::Podman && is_restart_due(details),
@@ -236,6 +240,16 @@ fn is_restart_due(details: &Value) -> bool {
 impl Container {
     pub fn runs(&self) -> bool {
         self.status == "running" || self.status == "paused"
+    }
+
+    /// `None`: the container does not run.
+    pub fn run_time(&self) -> Option<Duration> {
+        Some(since_boot().saturating_sub(start_of(self.pid)?))
+    }
+
+    /// Nothing starts the container again when it has ended.
+    pub fn is_job(&self) -> bool {
+        !self.has_restart_policy && !self.is_supervised && self.unit.is_none()
     }
 
     pub fn has_source_in(&self, point: &Path) -> bool {

@@ -9,6 +9,7 @@
 
 use crate::error::ExitResult;
 use crate::process::programs::{self, ANSWER_TIMEOUT};
+use rustix::time::{ClockId, clock_gettime};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -16,7 +17,10 @@ use std::time::Duration;
 
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,ControlGroup,Before,RequiredBy,BoundBy,\
                           ConsistsOf,Type,Restart,RemainAfterExit,ExecStart,ExecStop,WantedBy,BindsTo,Job,\
-                          TriggeredBy,Requires,Requisite,UnitFileState";
+                          TriggeredBy,Requires,Requisite,UnitFileState,NRestarts,ActiveEnterTimestampMonotonic";
+/// The `MESSAGE_ID`s with which systemd logs that a run of a unit has ended.
+const SUCCESS_MESSAGE: &str = "7ad2d189f7e94e70a38c781354912448";
+const FAILURE_MESSAGE: &str = "d9b373ed55a64feb8242e02dbe79a49c";
 
 #[derive(Clone, Debug)]
 pub struct Unit {
@@ -31,6 +35,10 @@ pub struct Unit {
     pub is_job: bool,
     /// The unit counts as active, although its command has ended.
     pub has_exited: bool,
+    /// Since the owner's last start, systemd has restarted the unit because of its `Restart=`.
+    pub was_restarted: bool,
+    /// `None` unless the unit is a service whose process runs.
+    pub run_time: Option<Duration>,
     pub commands: String,
     /// Empty if the unit has no processes.
     pub cgroup: String,
@@ -84,6 +92,9 @@ impl Unit {
             value("UnitFileState").starts_with("enabled") || starters.iter().any(starts_daemons)
         };
 
+        let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
+        let began = value("ActiveEnterTimestampMonotonic").parse().ok().map(Duration::from_micros);
+
         (value("LoadState") == "loaded").then(|| Unit {
             name: value("Id").into(),
             state: value("ActiveState").into(),
@@ -92,6 +103,8 @@ impl Unit {
             // A `Restart=` other than `no` shows that the command may safely run again.
             is_job: value("Restart") == "no" && !is_daemon,
             has_exited: value("SubState") == "exited",
+            was_restarted: !matches!(value("NRestarts"), "" | "0"),
+            run_time: began.filter(|_| value("SubState") == "running").map(|began| now.saturating_sub(began)),
             commands: text.lines().filter(|line| line.starts_with("Exec")).collect(),
             cgroup: value("ControlGroup").into(),
             required: ["Requires", "Requisite", "BindsTo"].map(list).concat(),
@@ -194,14 +207,27 @@ pub fn has_any_failed() -> bool {
 ///
 /// The unit's state alone does not show that. A unit is also `failed` after a stop that took too long. And it stays
 /// `inactive` if its start was given up because a required unit had failed. So this reads the last order from the
-/// journal.
-pub fn is_down_against_orders(unit: &Unit) -> ExitResult<bool> {
+/// journal. `None`: the journal has no order, because it was rotated since, or because systemd logs only problems.
+pub fn is_down_against_orders(unit: &Unit) -> ExitResult<Option<bool>> {
+    let Some(last) = last_message(unit, &["JOB_TYPE=start", "JOB_TYPE=restart", "JOB_TYPE=stop"])? else {
+        return Ok(None);
+    };
+    let is_start = last["JOB_TYPE"] == "start" || last["JOB_TYPE"] == "restart";
+    Ok(Some(is_start && (unit.state == "failed" || last["JOB_RESULT"] == "dependency")))
+}
+
+/// Whether the journal shows that the last completed run has ended without an error. The unit's own `Result` is reset
+/// by the next start.
+pub fn has_last_succeeded(unit: &Unit) -> ExitResult<bool> {
+    let ends = [&*format!("MESSAGE_ID={SUCCESS_MESSAGE}"), &*format!("MESSAGE_ID={FAILURE_MESSAGE}")];
+    Ok(last_message(unit, &ends)?.is_some_and(|last| last["MESSAGE_ID"] == SUCCESS_MESSAGE))
+}
+
+/// The last message of systemd about the unit in this boot that has one of these values of a field.
+fn last_message(unit: &Unit, matches: &[&str]) -> ExitResult<Option<Value>> {
     let mut command = Command::new("journalctl");
     command.args(["--boot", "--quiet", "--lines=1", "--output=json", "_PID=1", &format!("UNIT={}", unit.name)]);
-    command.args(["JOB_TYPE=start", "JOB_TYPE=restart", "JOB_TYPE=stop"]);
-    let last: Value = serde_json::from_str(&programs::run(&mut command, ANSWER_TIMEOUT)?).unwrap_or_default();
-    let is_start = last["JOB_TYPE"] == "start" || last["JOB_TYPE"] == "restart";
-    Ok(is_start && (unit.state == "failed" || last["JOB_RESULT"] == "dependency"))
+    Ok(serde_json::from_str(&programs::run(command.args(matches), ANSWER_TIMEOUT)?).ok())
 }
 
 #[cfg(test)]

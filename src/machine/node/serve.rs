@@ -9,7 +9,7 @@ use crate::mount::beside_node::{self, NodeMount};
 use crate::mount::last_session;
 use crate::mount::points::{self, is_usable};
 use crate::process::runtime::block_on_one_thread;
-use crate::turn::services;
+use crate::turn::local;
 use keelfs_fs::{Query, SessionId};
 use keelfs_net::{DateError, Keys, keys};
 use keelfs_node::signals::Signals;
@@ -41,7 +41,7 @@ pub fn run_node(
     rewriting: Rewriting,
     mount: Option<NodeMount>,
 ) -> ExitResult {
-    report_units_down(|| services::units_down().map_err(|why| why.message));
+    report_units_down(|| local::units_down().map_err(|why| why.message));
     let data = options.data.clone();
     let mount_point = mount.as_ref().map(|mount| mount.path.clone());
     let ended = block_on_one_thread(async {

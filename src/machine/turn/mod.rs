@@ -22,6 +22,7 @@
 //!
 //! `tests/models/turns.rs` shows that each of these rules is needed.
 
+pub(crate) mod local;
 pub mod reboot;
 pub mod restart;
 mod rule;

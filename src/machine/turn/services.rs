@@ -9,9 +9,6 @@
 //! Deliberately absent: clients. They take no turns, and nobody can ask them.
 
 use super::rule::{Obstacle, name};
-use crate::error::ExitResult;
-use crate::host::manager::{self, NODE_UNIT};
-use crate::host::{mounts, units};
 use crate::remote::Remote;
 use futures_util::future::join_all;
 use keelfs_base::timing::MAJORITY_TIMEOUT;
@@ -22,8 +19,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;
 
-/// Keeps the node's response small.
-const UNITS_MAX: usize = 64;
+/// The marks in a [label](Fault::label). The name of a unit has no space.
+const NEW_UNIT_SUFFIX: &str = " for long enough";
+const CONTAINER_PREFIX: &str = "container ";
 
 /// Why the machine of a node does not work. As text, a fault can follow the machine's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,35 +29,44 @@ pub enum Fault {
     /// The node does not respond, as while its machine reboots.
     Silent,
     Mount,
+    /// The unit is still starting, has failed, or has just crashed.
     Unit(String),
+    /// The unit runs, but has only just started. That is another fault than `Unit`, so that a machine whose own service
+    /// is new still waits for one on which the service has failed.
+    NewUnit(String),
+    Container(String),
     /// The node responds, but has not answered all questions.
     Unknown,
 }
 
-/// The services of this machine that start after its mounts and should run, but are still starting, or have failed.
-/// The mounts of fstab count as services.
-pub(crate) fn units_down() -> ExitResult<Vec<String>> {
-    if !manager::has_systemd() {
-        return Ok(Vec::new());
-    }
-    let mut providers = vec![NODE_UNIT.to_owned()];
-    for line in mounts::of_fstab() {
-        providers.push(manager::mount_unit(&line.target)?);
-    }
-    let has_any_failed = units::has_any_failed();
-    let mut down = Vec::new();
-    for unit in units::with_later_units(providers)?.into_iter().filter(|unit| unit.stays_active) {
-        // A unit that its owner has stopped is no fault. Nor is one whose failure the owner has reset.
-        let may_have_failed = has_any_failed && !unit.runs();
-        if unit.is_changing() || (may_have_failed && units::is_down_against_orders(&unit)?) {
-            down.push(unit.name);
+impl Fault {
+    /// How a node names the fault in its response: text that can follow "does not run". `None`: the fault is not about
+    /// a service or a container.
+    pub(super) fn label(&self) -> Option<String> {
+        match self {
+            Fault::Unit(unit) => Some(unit.clone()),
+            Fault::NewUnit(unit) => Some(format!("{unit}{NEW_UNIT_SUFFIX}")),
+            Fault::Container(name) => Some(format!("{CONTAINER_PREFIX}{name}")),
+            Fault::Silent | Fault::Mount | Fault::Unknown => None,
         }
     }
-    down.truncate(UNITS_MAX);
-    Ok(down)
+
+    fn of_label(label: String) -> Fault {
+        if let Some(name) = label.strip_prefix(CONTAINER_PREFIX) {
+            Fault::Container(name.into())
+        } else if let Some(unit) = label.strip_suffix(NEW_UNIT_SUFFIX) {
+            Fault::NewUnit(unit.into())
+        } else {
+            Fault::Unit(label)
+        }
+    }
+
+    pub fn is_of_program(&self) -> bool {
+        self.label().is_some()
+    }
 }
 
-pub(super) async fn faults(remote: &Remote, reports: &[NodeReport]) -> BTreeMap<NodeId, Vec<Fault>> {
+pub async fn faults(remote: &Remote, reports: &[NodeReport]) -> BTreeMap<NodeId, Vec<Fault>> {
     let asked = reports.iter().map(async |report| (report.id, faults_of(remote, report).await));
     join_all(asked).await.into_iter().collect()
 }
@@ -75,7 +82,7 @@ async fn faults_of(remote: &Remote, report: &NodeReport) -> Vec<Fault> {
         return vec![Fault::Mount];
     }
     match remote.client().units_down_at(report.address, Instant::now() + MAJORITY_TIMEOUT).await {
-        Some(units) => units.into_iter().map(Fault::Unit).collect(),
+        Some(units) => units.into_iter().map(Fault::of_label).collect(),
         None => vec![Fault::Unknown],
     }
 }
@@ -103,7 +110,16 @@ impl fmt::Display for Fault {
         match self {
             Fault::Silent => write!(out, "does not respond"),
             Fault::Mount => write!(out, "lacks its mount: see `keelfs status`"),
-            Fault::Unit(unit) => write!(out, "does not run {unit}: see `systemctl status` of that unit there"),
+            Fault::Unit(unit) => {
+                write!(
+                    out,
+                    "does not run {unit}, or the unit has just crashed: see `systemctl status` of that unit there"
+                )
+            }
+            Fault::NewUnit(unit) => write!(out, "has only just started {unit}"),
+            Fault::Container(name) => {
+                write!(out, "has no healthy container {name} yet: see `docker ps --all` or `podman ps --all` there")
+            }
             Fault::Unknown => write!(out, "has not told whether its mount and its services work"),
         }
     }

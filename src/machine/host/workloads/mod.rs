@@ -11,5 +11,5 @@ mod workload;
 
 pub use cgroups::{cgroup_count, has_cgroups};
 pub use held_files::{DeviceUse, files_of, is_other_file_system, mounts_of, volume_inodes};
-pub use processes::{namespace_of, program_of, table_of};
+pub use processes::{namespace_of, program_of, start_of, table_of};
 pub use workload::Workload;

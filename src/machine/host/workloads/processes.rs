@@ -38,7 +38,7 @@ pub(super) fn directory_of(pid: u32) -> PathBuf {
 }
 
 /// As time since the boot.
-pub(super) fn start_of(pid: u32) -> Option<Duration> {
+pub fn start_of(pid: u32) -> Option<Duration> {
     let ticks = Stat::from_file(format!("/proc/{pid}/stat")).ok()?.starttime;
     Some(Duration::from_millis(ticks * TICK.as_millis() as u64))
 }

@@ -13,6 +13,11 @@ waits_for() {
     [ ! -e keel1/srv/ordered ]
 }
 
+# prints_always MACHINE PROGRAM TEXT: a mock.
+prints_always() {
+    printf '#!/bin/sh\necho %s\n' "'$3'" | install /dev/stdin "$1/bin/$2"
+}
+
 gets_turn() {
     refused 'ordering the reboot' ssh keel1 keelfs reboot --timeout 4m
     rm keel1/srv/ordered
@@ -55,20 +60,53 @@ says remounted ssh keel2 keelfs remount
 for machine in keel1 keel3; do
     unit $machine keelfs.service ActiveState=active 'Before=engine.service backup.service multi-user.target'
     unit $machine engine.service ActiveState=active Before=app.service
-    # The last order for each unit was to start it.
-    printf '#!/bin/sh\necho %s\n' "'{\"JOB_TYPE\": \"start\"}'" | install /dev/stdin $machine/bin/journalctl
+    # The journal has lost the orders.
+    prints_always $machine journalctl ''
 done
-for state in 'ActiveState=inactive Job=7' ActiveState=activating ActiveState=failed; do
+# With a start in the future, a service stays new.
+new='ActiveState=active SubState=running ActiveEnterTimestampMonotonic=9000000000000000'
+for state in 'ActiveState=inactive Job=7' ActiveState=activating "$new NRestarts=4" ActiveState=failed; do
     # shellcheck disable=SC2086 # a list of properties
     unit keel3 app.service $state
     waits_for 'node 3 (keel3) does not run app.service'
 done
+shows 'node 3 (keel3) does not run app.service'
 unit keel1 app.service ActiveState=failed
 gets_turn
 
-# No reason to wait: a service that its owner has stopped, a job, and a service that does not start after the mount.
+# A new service may yet crash. It is no excuse beside one that has failed.
+# shellcheck disable=SC2086 # a list of properties
+unit keel1 app.service $new
+waits_for 'node 3 (keel3) does not run app.service'
+refused 'node 1 (keel1) has only just started app.service' ssh keel2 keelfs reboot --timeout 0
 unit keel1 app.service ActiveState=active
-unit keel3 app.service ActiveState=inactive
+
+# A service that is repeated after each success has not crashed.
+# shellcheck disable=SC2086 # a list of properties
+unit keel3 app.service $new NRestarts=4
+prints_always keel3 journalctl '{"MESSAGE_ID": "7ad2d189f7e94e70a38c781354912448"}'
+gets_turn
+
+# container SOURCE STATE: the only container of keel3.
+container() {
+    printf '[{"Id": "1", "Name": "/db", "State": {%s}, "Mounts": [{"Source": "%s"}], %s}]' "$2" "$1" \
+        '"HostConfig": {"RestartPolicy": {"Name": "always"}}' >keel3/srv/containers
+}
+install /dev/stdin keel3/bin/docker <<'MOCK'
+#!/bin/sh
+if [ "$1" = ps ]; then echo 1; else cat /srv/containers; fi
+MOCK
+ssh keel3 touch /etc/keelfs/containers
+unit keel3 docker.service ActiveState=active
+for state in '"Status": "running", "Health": {"Status": "starting"}' '"Status": "restarting", "ExitCode": 1'; do
+    container /srv/shared/db "$state"
+    waits_for 'node 3 (keel3) has no healthy container db'
+done
+
+# No reason to wait: a service that its owner has stopped, a job, and a service or a container that needs no mount.
+container /srv/local '"Status": "restarting", "ExitCode": 1'
+unit keel3 app.service ActiveState=failed
+prints_always keel3 journalctl '{"JOB_TYPE": "stop"}'
 unit keel3 backup.service ActiveState=activating Type=oneshot Restart=on-failure
 unit keel3 multi-user.target ActiveState=active Before=other.service
 unit keel3 other.service ActiveState=failed

@@ -62,7 +62,7 @@ impl Discovery<'_> {
     }
 
     fn state_of_unit(&self, unit: &Unit, key: &SubjectKey, has_any_failed: bool) -> ExitResult<SubjectState> {
-        // `is_down_against_orders` reads the journal, so it is called only if there is a sign of a failure.
+        // `has_failed` reads the journal, so it is called only if there is a sign of a failure.
         let may_have_failed = has_any_failed || self.is_settling || self.histories.contains_key(key);
         let is_given_up = self.histories.get(key) == Some(&History::GivenUp);
         Ok(match &*unit.state {
@@ -70,8 +70,15 @@ impl Discovery<'_> {
             "activating" | "deactivating" => SubjectState::Changing,
             "failed" if is_given_up => SubjectState::Failed,
             "inactive" if is_given_up && units::failed_with_required(&unit.name)?.is_empty() => SubjectState::Reset,
-            "failed" | "inactive" if may_have_failed && units::is_down_against_orders(unit)? => SubjectState::Failed,
+            "failed" | "inactive" if may_have_failed && self.has_failed(unit, key)? => SubjectState::Failed,
             _ => SubjectState::Stopped,
         })
+    }
+
+    /// Without an order in the journal, the state `failed` may also date from an unclean stop weeks ago. So it counts
+    /// only for a unit that ran when the mount failed.
+    fn has_failed(&self, unit: &Unit, key: &SubjectKey) -> ExitResult<bool> {
+        let is_awaited = self.histories.get(key) == Some(&History::Awaited);
+        Ok(units::is_down_against_orders(unit)?.unwrap_or(is_awaited && unit.state == "failed"))
     }
 }

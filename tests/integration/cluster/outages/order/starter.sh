@@ -33,6 +33,11 @@ listed after-job.service inactive start dependency Requires=job.service Type=one
 listed dependent.service inactive start dependency Requires=job.service
 listed stopped.service failed stop 'done'
 listed finished.service inactive start 'done'
+# The journal has lost the orders for these two. Only the first one ran when the mount ended.
+listed rotated.service failed start 'done'
+listed forgotten.service failed stop 'done'
+truncate --size 0 "$MOCKS"/jobs/{rotated,forgotten}.service
+sed -i 's/\[\[/[[{"Unit":"rotated.service"},"Runs"],[/' "$(grep -rl id-of-retired /var/lib/keelfs-containers)"
 
 has_asked_docker() {
     [ "$(wc -l <"$MOCKS/questions")" -ge "$1" ]
@@ -44,15 +49,15 @@ soon says 'container broken (id-of-broken) has not come back; run' keelfs status
 has_said 'service failed.service has not come back'
 has_said 'needs attention'
 soon has_asked_docker $(($(wc -l <"$MOCKS/questions") + 4))
-is 'broken broken broken dependent.service failed failed.service' on_one_line sh -c "sed -n 's/^start //p' $MOCKS/orders | sort"
+is 'broken broken broken dependent.service failed failed.service rotated.service' on_one_line sh -c "sed -n 's/^start //p' $MOCKS/orders | sort"
 
 echo ngnix >>/etc/keelfs/containers
 refused 'lists ngnix.service, which systemd cannot load' keelfs doctor
-is 8 grep -c 'mounts: on a mount' said
+is 9 grep -c 'mounts: on a mount' said
 
 # Giving up ends every warning: `docker rm`, `docker update --restart no`, and `systemctl reset-failed NAME`.
 rm -r "$MOCKS/containers/once"
 echo no | tee "$MOCKS"/containers/{broken,retired,unseen}/policy
-sed -i s/State=failed/State=inactive/ "$MOCKS"/units/{failed,job}.service
+sed -i s/State=failed/State=inactive/ "$MOCKS"/units/{failed,job,rotated}.service
 soon says healthy keelfs status
 docker stop failed
