@@ -10,6 +10,11 @@ pub enum SystemdCommand {
         /// The directory of the generated units
         dir: PathBuf,
     },
+    /// Before systemd reads the files of a service in a mount: wait until that mount answers
+    Await {
+        /// The name of the unit that runs this command, an instance of keelfs-await@.service
+        unit: String,
+    },
     /// After an upgrade of the package: wait for this machine's turn, and restart the node if it runs
     Restart {
         /// How long to wait for the turn

@@ -8,13 +8,14 @@ use keelfs_machine::console::warn;
 use keelfs_machine::error::ExitResult;
 use keelfs_machine::mount::next_boot;
 use keelfs_machine::process::runtime::block_on;
-use keelfs_machine::systemd::{format_of_cluster, generator, remount, retire_if_removed, shutdown};
+use keelfs_machine::systemd::{format_of_cluster, generator, remount, retire_if_removed, shutdown, waiter};
 use keelfs_machine::turn::restart;
 
 pub fn run(command: SystemdCommand, output: Output) -> ExitResult {
     match command {
         // At each boot and reload of systemd.
         SystemdCommand::Generate { dir } => generator::generate(&dir),
+        SystemdCommand::Await { unit } => waiter::wait(&unit),
         // The packages of other releases read this output.
         SystemdCommand::Format { supported } => {
             let format = if supported { FORMAT } else { block_on(format_of_cluster())? };

@@ -1,10 +1,10 @@
 //! Requests to systemd about the units of keelfs and about the whole machine. No call here waits until a service or a
 //! mount has started or stopped; the module `units` has the calls that do.
 
-use crate::error::ExitResult;
+use crate::error::{ExitError, ExitResult};
 use crate::process::programs::{self, ANSWER_TIMEOUT};
 use crate::settings::local::SERVICE;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -65,9 +65,19 @@ pub(crate) fn mount_unit(target: &Path) -> ExitResult<String> {
     run("systemd-escape", &["--path", "--suffix=mount", "--", &target.to_string_lossy()])
 }
 
-/// The unit that waits until the mount at `point` has a majority.
+/// The unit that waits until the mount at `point` has a majority, as a service's drop-in must name it: systemd replaces
+/// `%N` with the name of that service. So each service has a unit of its own, such as
+/// `keelfs-await@srv-shared@app.service`, and one service that cannot wait does not end the wait of the others.
 pub(crate) fn await_unit(point: &Path) -> ExitResult<String> {
-    run("systemd-escape", &["--path", "--template=keelfs-await@.service", "--", &point.to_string_lossy()])
+    let escaped = run("systemd-escape", &["--path", "--", &point.to_string_lossy()])?;
+    Ok(format!("keelfs-await@{escaped}@%N.service"))
+}
+
+/// The unit may also be one without a service, such as `keelfs-await@srv-shared.service`. An escaped path has no `@`.
+pub(crate) fn point_of_await_unit(unit: &str) -> ExitResult<PathBuf> {
+    let name = unit.strip_suffix(".service").unwrap_or(unit);
+    let escaped = name.split('@').nth(1).ok_or_else(|| ExitError::usage(format!("{unit} names no mount point")))?;
+    run("systemd-escape", &["--path", "--unescape", "--", escaped]).map(PathBuf::from)
 }
 
 pub(crate) fn begin_mount(target: &Path) -> ExitResult {

@@ -57,6 +57,11 @@ impl Unit {
         matches!(&*self.state, "active" | "activating" | "reloading")
     }
 
+    /// The unit neither runs nor has failed, and is not about to start.
+    pub fn is_stopped(&self) -> bool {
+        self.state == "inactive" && !self.is_queued
+    }
+
     pub fn is_changing(&self) -> bool {
         match &*self.state {
             "activating" => !self.repeats_after_success,
@@ -135,6 +140,11 @@ pub fn with_later_units(names: Vec<String>) -> ExitResult<Vec<Unit>> {
         let is_of_boot = unit.name.ends_with(".target") || unit.name.starts_with("systemd-");
         (!is_of_boot).then_some(&unit.later)
     })
+}
+
+/// Unlike [`with_later_units`], this also searches beyond targets.
+pub fn with_all_later_units(name: &str) -> ExitResult<Vec<Unit>> {
+    follow(vec![name.into()], |unit| Some(&unit.later))
 }
 
 /// Whether a stop of this job would stop a daemon, or cancel its start.

@@ -2,8 +2,9 @@
 //!
 //! For example, a service with `ConditionPathExists=!/srv/shared/config` writes a default configuration. systemd tests
 //! the condition itself, and its calls must fail during an outage, or the machine could not shut down. But systemd takes
-//! each error for a missing file, so the service would start, and overwrite the file when the majority returns. So the
-//! service is ordered after `keelfs-await@.service`, whose process waits like any other.
+//! each error for a missing file, so the service would start, and overwrite the file when the majority returns. In the
+//! same way, a service with `EnvironmentFile=-/srv/shared/app.env` would start without its settings. So such a service
+//! is ordered after a [`waiter`](super::waiter), whose process waits like any other.
 
 use super::local_files::{entries, follow, read};
 use super::quadlets;
@@ -15,7 +16,7 @@ const DIRECTORIES: [&str; 4] =
 const SPECIFIERS: [(&str, &str); 6] =
     [("%E", "/etc"), ("%S", "/var/lib"), ("%C", "/var/cache"), ("%L", "/var/log"), ("%t", "/run"), ("%h", "/root")];
 
-/// The services that test a path in one of these mounts, each with that mount's point.
+/// The services for which systemd tests or reads a path in one of these mounts, each with that mount's point.
 pub fn services_testing(points: &[PathBuf]) -> Vec<(String, &PathBuf)> {
     let files = DIRECTORIES.iter().flat_map(|directory| files_of_services(Path::new(directory)));
     let texts = files.filter_map(|(service, file)| Some((service, read(&file)?)));
@@ -33,8 +34,12 @@ pub fn services_testing(points: &[PathBuf]) -> Vec<(String, &PathBuf)> {
 
 fn tested_path(line: &str) -> Option<PathBuf> {
     let (key, value) = line.trim().split_once('=')?;
-    let is_test = key.starts_with("Condition") || key.starts_with("Assert");
-    let value = value.trim_start_matches(['|', '!', ' ', '\t']);
+    // A service that runs only while the mount is missing must not wait for the mount.
+    if key.trim_end().ends_with("PathIsMountPoint") && value.trim_start_matches(['|', ' ', '\t']).starts_with('!') {
+        return None;
+    }
+    let is_test = key.starts_with("Condition") || key.starts_with("Assert") || key.trim_end() == "EnvironmentFile";
+    let value = value.trim_start_matches(['|', '!', '-', ' ', '\t']);
     let expand = |value: String, (specifier, directory)| value.replace::<&str>(specifier, directory);
     let path = PathBuf::from(SPECIFIERS.into_iter().fold(value.to_owned(), expand));
     (is_test && path.is_absolute()).then_some(path)

@@ -2,6 +2,7 @@
 //! operator.
 //!
 //! * At boot, the [`generator`] makes containers, and the services in `/etc/keelfs/containers`, start after the mount.
+//! * A [`waiter`] keeps systemd from reading a service's files in a mount that does not answer.
 //! * While the machine runs, [`remount`] replaces a mount of `/etc/fstab` whose process was killed.
 //! * At shutdown, [`shutdown`] keeps the mounts and the node up until the services have saved their data.
 //!
@@ -16,6 +17,7 @@ mod quadlets;
 pub mod remount;
 pub mod shutdown;
 mod survivors;
+pub mod waiter;
 
 use crate::error::{ExitError, ExitResult};
 use crate::host::{manager, mounts};

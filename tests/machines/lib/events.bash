@@ -43,22 +43,48 @@ cut_off() {
     await_services
 }
 
-# cut_off_and_initialize MACHINE SECONDS: meanwhile, two services start that write a default if their file is missing.
+# cut_off_and_initialize MACHINE SECONDS: meanwhile, two services start that write a default if their file is missing, and one that
+# has optional settings in the mount.
 cut_off_and_initialize() {
-    cp "$machine_files/units/initialize@.service" "/run/$1/disk/etc/systemd/system"
-    on "$1" systemctl daemon-reload
-    on "$1" dd if=/state of=/srv/shared/present bs=100 count=1 conv=fsync status=none
+    install_initializers "$1"
     cut_off "$@" &
     sleep 5
-    on "$1" systemctl start --no-block initialize@{present,missing}
+    on "$1" systemctl start --no-block initialize@{present,missing} configured
     wait $!
-    await "the services have ended" has_no_jobs "$1"
-    on "$1" cmp --bytes 100 /state /srv/shared/present || violation "a service has taken its file for missing"
+    check_initializers "$1"
     on "$1" grep --quiet default /srv/shared/missing || violation "a service has not created its missing file"
 }
 
+install_initializers() {
+    cp "$machine_files"/units/{initialize@,configured,early}.service "/run/$1/disk/etc/systemd/system"
+    on "$1" systemctl daemon-reload
+    on "$1" sh -c 'cd /srv/shared && echo precious >present && echo SETTING=chosen >settings && sync present settings'
+}
+
+# initialize_at_boot MACHINE…: these services start at the next boot, without any order. `check_initializers` must follow.
+initialize_at_boot() {
+    local machine
+    for machine; do
+        install_initializers "$machine"
+        on "$machine" systemctl --quiet add-wants multi-user.target initialize@present configured early
+    done
+}
+
+# check_initializers MACHINE…
+check_initializers() {
+    local machine
+    for machine; do
+        await "the services have ended" has_no_jobs "$machine"
+        if on "$machine" systemctl --quiet is-failed initialize@present || [ "$(on "$machine" cat /srv/shared/present)" != precious ]; then
+            violation "a service of $machine has taken its file for missing"
+        fi
+        on "$machine" grep --quiet chosen /setting || violation "a service of $machine has run without its settings"
+        on "$machine" rm -f /setting
+    done
+}
+
 has_no_jobs() {
-    [ -z "$(on "$1" systemctl list-jobs --no-legend 'initialize@*')" ]
+    [ -z "$(on "$1" systemctl list-jobs --no-legend 'initialize@*' configured.service)" ]
 }
 
 # pause MACHINE SECONDS

@@ -2,7 +2,7 @@
 set_up --containers
 # A VPN stops after the unit that ends the mounts and the node. That order stays if the VPN is also a listed service.
 echo tailscaled >>/etc/keelfs/containers
-# A service with a condition on the mount waits for the majority.
+# A service with a condition or an environment file in the mount waits for the majority.
 units=/etc/systemd/system
 mkdir -p $units/amended.service.d /etc/containers/systemd
 printf '[Unit]\r\n ConditionFileNotEmpty = |! /srv/shared/caf\xe9\r\n' >$units/amended.service.d/own.conf
@@ -12,9 +12,11 @@ printf '[Unit]\nAssertPathExists=/srv/shared\n' >/etc/containers/systemd/web.con
 ln -s ../srv/shared/app /etc/app
 ln -s loop /etc/loop
 printf '[Unit]\nConditionPathExists=/etc/loop/x\nConditionPathExists=!%%E/app/config\n' >$units/linked.service
+printf '[Service]\nEnvironmentFile=-/etc/app/settings\n' >$units/optional.service
+printf '[Unit]\nConditionPathIsMountPoint=!/srv/shared\n' >$units/repair.service
 keelfs systemd generate generated
-is "$(echo generated/{amended,first@,linked,web}.service.d)" on_one_line dirname generated/*/keelfs-conditions.conf
-grep -x After=keelfs-await@srv-shared.service generated/first@.service.d/keelfs-conditions.conf
+is "$(echo generated/{amended,first@,linked,optional,web}.service.d)" on_one_line dirname generated/*/keelfs-conditions.conf
+grep -x After=keelfs-await@srv-shared@%N.service generated/first@.service.d/keelfs-conditions.conf
 for vpn in wg-quick@ tailscaled openvpn-client@ zerotier-one; do
     grep -x Before=keelfs-shutdown.service "generated/$vpn.service.d/keelfs.conf"
 done
