@@ -483,7 +483,7 @@ upgrade_stopped_cluster() {
     at_once 'systemctl stop app-logger' "${machines[@]}"
     check_majority
     cp "$PACKAGE" keelfs.deb
-    follow_page upgrades 'From a release before 0.11.0' bash
+    follow_page upgrades 'From an older release' bash
     allow_minority
     at_once 'systemctl start app-logger' "${machines[@]}"
     await_calm

@@ -12,11 +12,11 @@ for machine in keel1 keel2 keel3 keel4; do
 done
 
 # Containers get no write-behind, but an offer of it.
-says 'a crash can lose' ssh keel1 keelfs setup --containers -o notify,memory=64M,snapshots=all
-has_options keel1 '"notify", "memory=64M", "snapshots=all", "restart"'
+says 'a crash can lose' ssh keel1 keelfs setup --containers -o notify,memory=64M,snapshots=root
+has_options keel1 '"notify", "memory=64M", "snapshots=root", "restart"'
 offer=$(grep -o 'keelfs setup -o[^`]*' said)
 says remounted ssh keel1 "$offer"
-has_options keel1 '"notify", "memory=64M", "snapshots=all", "restart", "write-behind"'
+has_options keel1 '"notify", "memory=64M", "snapshots=root", "restart", "write-behind"'
 
 # An invitation carries the options that suit every machine, and open nothing to its users.
 ssh keel1 keelfs invite --client | says 'from the invitation: notify,restart,write-behind.' ssh keel4 keelfs setup --invitation -
@@ -33,7 +33,7 @@ has_options keel3 '"defaults", "restart"'
 # Machines that are set up keep their options.
 ssh keel1 keelfs setup --containers -o pages
 ssh keel1 keelfs invite | ssh keel2 keelfs setup --invitation -
-has_options keel1 '"notify", "memory=64M", "snapshots=all", "restart", "write-behind", "pages"'
+has_options keel1 '"notify", "memory=64M", "snapshots=root", "restart", "write-behind", "pages"'
 has_options keel2 '"consistency=local", "norestart", "notify"'
 
 says remounted ssh keel3 'keelfs setup -o write-behind && keelfs remount'
