@@ -64,6 +64,7 @@ fn a_size_that_no_file_can_have_is_refused() {
         entry: 1,
         since: None,
         of_snapshot: false,
+        snapshot_has_expiring: false,
         of_disk: false,
         schedules: Vec::new(),
     };

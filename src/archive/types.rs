@@ -33,10 +33,13 @@ pub struct Start {
     pub entry: u64,
     /// Set in an increment, which contains only the changes of the log entries after `since`, up to `entry`.
     pub since: Option<u64>,
-    /// Whether a snapshot was saved. Such a backup lacks the files that expire, because snapshots leave these out.
-    /// Earlier releases ignore this field, and the fields below.
+    /// Whether a snapshot was saved. Such a backup lacks the ephemeral files. Earlier releases ignore this field, and
+    /// the fields below.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub of_snapshot: bool,
+    /// Whether that snapshot has the files that expire, as all have since format 19 of the state.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub snapshot_has_expiring: bool,
     /// Whether the disk of a stopped node was saved. No increment can follow such a backup: it may reflect log entries
     /// that the cluster has never committed, and the changes after `entry` would not undo these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -44,6 +47,12 @@ pub struct Start {
     /// The schedules by which the cluster takes snapshots, if the whole tree was saved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schedules: Vec<SavedSchedule>,
+}
+
+impl Start {
+    pub fn lacks_expiring(&self) -> bool {
+        self.of_snapshot && !self.snapshot_has_expiring
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -46,6 +46,15 @@ impl Source {
         }
     }
 
+    /// For a snapshot: whether it lacks the files that expire.
+    pub async fn omits_expiring(&self) -> Result<bool, Failure> {
+        match self.ask(ask::omits_expiring(self.root())).await {
+            // A node that does not know the query has only such snapshots.
+            Err(Failure::Refused(Refusal::Unsupported)) => Ok(true),
+            answer => answer,
+        }
+    }
+
     pub(super) async fn bytes(&self, ino: Ino, offset: u64, length: u32) -> Result<Bytes, Failure> {
         match self {
             Source::Cluster(client) => client.bytes(ino, offset, length).await,

@@ -27,7 +27,7 @@ pub enum Change {
     Create,
     /// Changes the content of a file or the entries of a directory, or ends an expiry.
     Write,
-    /// A [`Change::Write`] that also sets an expiry, and so will remove all names of the file.
+    /// A [`Change::Write`] that also sets an expiry, and so will remove the file.
     Expire,
     /// Changes the entries of a directory, and of all directories below. For any other file, it is [`Change::Unlink`].
     Restore,
@@ -123,7 +123,7 @@ fn check_top(local: &Path, requested: Change) -> io::Result<Vec<PathBuf>> {
     }
     match &file {
         Some(file) if is_unlink => check_sticky(local, file)?,
-        Some(file) if change == Change::Expire && !is_owner(file) => check_all_names_removable(local, file)?,
+        Some(file) if change == Change::Expire => check_removable(local, file)?,
         _ => {}
     }
 
@@ -132,9 +132,9 @@ fn check_top(local: &Path, requested: Change) -> io::Result<Vec<PathBuf>> {
     Ok(if is_recursive && local.is_dir() { vec![local.into()] } else { Vec::new() })
 }
 
-/// Checks that the caller may remove the only name of a file. The directories of further names are unknown.
-fn check_all_names_removable(local: &Path, file: &Metadata) -> io::Result<()> {
-    if !file.is_dir() && file.nlink() > 1 {
+/// The directories of further names are unknown, so a file that has some needs its owner.
+fn check_removable(local: &Path, file: &Metadata) -> io::Result<()> {
+    if !file.is_dir() && file.nlink() > 1 && !is_owner(file) {
         return Err(Errno::PERM.into());
     }
     check_writable(&parent_of(local, file))?;

@@ -110,11 +110,32 @@ impl Error {
     }
 
     pub(crate) fn of_rename(failure: Failure) -> Error {
-        let Failure::Refused(Refusal::MUST_COPY) = failure else { return failure.into() };
-        let why = "a directory with entries or a file with several names cannot be moved into a folder for temporary \
-                   files, and a hard link with an expiry cannot replace a file without one; copy it, and remove the \
-                   original";
-        Error { is_of_call: true, ..Error::new(ErrorKind::WrongKind, why) }
+        let why = match failure {
+            Failure::Refused(Refusal::TooManyLinks) => "a hard link with an expiry cannot replace a file without one",
+            Failure::Refused(Refusal::MUST_COPY) => "this move needs format 19, which the cluster does not use yet",
+            _ => return failure.into(),
+        };
+        Error {
+            is_of_call: true,
+            ..Error::new(ErrorKind::WrongKind, format!("{why}; copy it, and remove the original"))
+        }
+    }
+
+    /// For a command that may set an expiry.
+    pub(crate) fn of_expiry(failure: Failure) -> Error {
+        let (kind, why) = match failure {
+            Failure::Refused(Refusal::TooManyLinks) => (
+                ErrorKind::WrongKind,
+                "it has several hard links, and an expiry would delete all of them; remove the other names, or copy it",
+            ),
+            Failure::Refused(Refusal::NotEmpty) => (
+                ErrorKind::DirectoryNotEmpty,
+                "an expiry does not delete the entries of a directory; move it into a directory that has the attribute \
+                 keelfs.default-ttl, such as '1h unchanged'",
+            ),
+            _ => return failure.into(),
+        };
+        Error { is_of_call: true, ..Error::new(kind, why) }
     }
 
     /// Whether this client has found an argument invalid by itself. A subcommand then ends with the exit code for wrong

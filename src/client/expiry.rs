@@ -3,10 +3,11 @@
 use super::calls::{Client, DIRECTORIES_AT_ONCE, Pages};
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
+use super::restore::{is_folder, saved_expiry};
 use bytes::Bytes;
 use futures_util::future::{OptionFuture, try_join_all};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use keelfs_fs::{Attributes, Command, ExpiryChange, FileKind, Ino, Refusal, syntax};
+use keelfs_fs::{Attributes, Command, ExpiryChange, FileKind, Ino, Refusal};
 use keelfs_proxy::{Failure, ask};
 use std::path::Path;
 use std::time::Duration;
@@ -31,29 +32,71 @@ pub struct Expiring {
 impl Client {
     /// The time until a file expires, rounded up to seconds. `None`: it does not expire. A symbolic link is refused.
     pub async fn ttl(&self, path: impl AsRef<Path>) -> Result<Option<Duration>> {
-        let read = |path| async move { self.on_file_but_no_link(&path, |ino| self.seconds_left(ino)).await };
+        let read =
+            |path| async move { self.on_file_but_no_link(&path, |file| self.seconds_left_at(&path, file)).await };
         let seconds = TreePath::with(path.as_ref(), "read the expiry of", read).await?;
         Ok(seconds.map(Duration::from_secs))
     }
 
     /// Let a file expire after this time: the cluster then removes it. With `None` or zero, it no longer expires.
-    /// A symbolic link is refused.
+    /// A symbolic link and a directory with entries are refused, and so is a first expiry for a file with hard links.
     pub async fn set_ttl(&self, path: impl AsRef<Path>, ttl: Option<Duration>) -> Result {
         let set = |path| async move {
             let expiry = expiry(ttl)?;
-            self.on_file_but_no_link(&path, |ino| self.run(Command::SetExpiry { ino, expiry })).await
+            self.on_file_but_no_link(&path, |file| self.set_expiry(file, expiry)).await
         };
         TreePath::with(path.as_ref(), "set the expiry of", set).await
     }
 
+    async fn set_expiry(&self, file: Attributes, expiry: ExpiryChange) -> Result<(), Failure> {
+        if expiry.sets_deadline() && self.has_entries(file).await? {
+            return Err(Refusal::NotEmpty.into());
+        }
+        self.run(Command::SetExpiry { ino: file.ino, expiry }).await
+    }
+
+    async fn has_entries(&self, file: Attributes) -> Result<bool, Failure> {
+        Ok(file.kind == FileKind::Directory && self.next_page(&mut Pages::of(file.ino)).await?.is_some())
+    }
+
+    /// The time until this name of a file is removed. A folder's deadline spares the names outside folders.
+    async fn seconds_left_at(&self, path: &TreePath, file: Attributes) -> Result<Option<u64>, Failure> {
+        let Some(seconds) = self.seconds_left(file.ino).await? else { return Ok(None) };
+        // A scoped client cannot see the folders above its directory.
+        let may_be_outside = file.kind != FileKind::Directory && file.nlink > 1 && !self.proxy.nodes().is_scoped();
+        if may_be_outside && self.is_temporary(file.ino).await? && !self.is_in_folder(path).await? {
+            return Ok(None);
+        }
+        Ok(Some(seconds))
+    }
+
+    /// Whether the inode has its deadline from a folder for temporary files.
+    async fn is_temporary(&self, ino: Ino) -> Result<bool, Failure> {
+        let xattrs = self.ask(ask::details(ino)).await?.xattrs;
+        Ok(matches!(saved_expiry(&xattrs), Ok(Some(ExpiryChange::InsideAt { .. }))))
+    }
+
+    async fn is_in_folder(&self, path: &TreePath) -> Result<bool, Failure> {
+        let Some((parent, _)) = path.split() else { return Ok(false) };
+        let mut directory = self.resolve(&parent).await?.ino;
+        while !is_folder(&self.ask(ask::details(directory)).await?.xattrs) {
+            let above = self.ask(ask::parent(directory)).await?.ino;
+            if above == directory {
+                return Ok(false);
+            }
+            directory = above;
+        }
+        Ok(true)
+    }
+
     /// A symbolic link has an expiry of its own, but the caller may mean that of the target.
-    async fn on_file_but_no_link<T, F>(&self, path: &TreePath, call: impl Fn(Ino) -> F) -> Result<T>
+    async fn on_file_but_no_link<T, F>(&self, path: &TreePath, call: impl Fn(Attributes) -> F) -> Result<T>
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        let unless_link =
-            |file: Attributes| OptionFuture::from((file.kind != FileKind::Symlink).then(|| call(file.ino)));
-        let result = self.on_file(path, |file| unless_link(file).map(Option::transpose)).await?;
+        let unless_link = |file: Attributes| OptionFuture::from((file.kind != FileKind::Symlink).then(|| call(file)));
+        let result = self.on_file(path, |file| unless_link(file).map(Option::transpose)).await;
+        let result = result.map_err(Error::of_expiry)?;
         let why = "it is a symbolic link, which does not share the expiry of its target; name the target";
         result.ok_or_else(|| Error::new(ErrorKind::WrongKind, why))
     }
@@ -99,17 +142,10 @@ impl Client {
     }
 
     async fn expiring(&self, path: TreePath, file: Attributes) -> Result<Option<Expiring>, Failure> {
-        let Some(seconds_left) = self.seconds_left(file.ino).await? else { return Ok(None) };
-
-        // Only the query `details` tells whether this is a temporary file. But its value of `user.keelfs.expires` is
-        // meant for the copy in a backup, and is not always the deadline. So the attribute is read again.
-        let xattrs = self.ask(ask::details(file.ino)).await?.xattrs;
-        let Some((_, expires)) = xattrs.iter().find(|(name, _)| name == "user.keelfs.expires") else { return Ok(None) };
-        let is_inside = syntax::strip_inside(expires).is_some();
+        let Some(seconds_left) = self.seconds_left_at(&path, file).await? else { return Ok(None) };
         let Some(unix_seconds) = self.number(file.ino, "user.keelfs.expires").await? else { return Ok(None) };
-
-        let waits_until_empty =
-            file.kind == FileKind::Directory && self.next_page(&mut Pages::of(file.ino)).await?.is_some();
+        let is_inside = self.is_temporary(file.ino).await?;
+        let waits_until_empty = self.has_entries(file).await?;
         // A lock delays only the expiry of a temporary file.
         let locks = if is_inside { self.xattr(file.ino, Bytes::from("user.keelfs.locks")).await? } else { None };
         let waits_until_unlocked = locks.is_some_and(|locks| !locks.is_empty());

@@ -22,7 +22,7 @@ use keelfs_proxy::ask::{self, Ask, Within};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// The whole tree as it was at one entry of the log, without the files that expire or are ephemeral.
+/// The whole tree as it was at one entry of the log, without the ephemeral files.
 ///
 /// It never changes. Once it is deleted, its methods fail with [`ErrorKind::NotFound`].
 #[derive(Clone, Debug)]
@@ -73,6 +73,8 @@ pub struct RestoreOptions {
     pub force: bool,
     #[doc(hidden)]
     pub delete_expiring: bool,
+    #[doc(hidden)]
+    pub no_expiry: bool,
 }
 
 /// What a restore does if something exists at the path to which it restores.
@@ -92,6 +94,7 @@ pub struct OptionNames {
     pub to: &'static str,
     pub missing: &'static str,
     pub replace: &'static str,
+    pub no_expiry: &'static str,
 }
 
 impl Existing {
@@ -126,7 +129,13 @@ impl RestoreOptions {
         RestoreOptions { force, ..self }
     }
 
-    /// Whether a rollback may delete the expiring and ephemeral files that the snapshot has omitted.
+    /// Whether to restore the files without any expiry, so that those stay too whose time has passed.
+    pub fn no_expiry(self, no_expiry: bool) -> RestoreOptions {
+        RestoreOptions { no_expiry, ..self }
+    }
+
+    /// Whether a rollback may delete the files that the snapshot has omitted: ephemeral files, and for a snapshot from
+    /// before 0.13.0 also expiring files.
     pub fn delete_expiring(self, delete_expiring: bool) -> RestoreOptions {
         RestoreOptions { delete_expiring, ..self }
     }

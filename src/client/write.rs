@@ -265,7 +265,7 @@ impl Client {
         let to = WriteTarget { location, expected, expiry, mode };
         let written = match source {
             NewContent::Read { first, .. } if first.len() <= PUT_BYTES_MAX => {
-                self.put_at_once(to, first).await.map_err(Error::from)
+                self.put_at_once(to, first).await.map_err(Error::of_expiry)
             }
             source => Box::pin(put_through_hidden_file(self, &to, source)).await,
         };
@@ -405,7 +405,7 @@ async fn fill_and_put(
         expiry: to.expiry,
         mode: to.mode,
     };
-    Ok(client.execute(put, Bytes::new()).await?)
+    client.execute(put, Bytes::new()).await.map_err(Error::of_expiry)
 }
 
 pub fn hidden_name() -> Result<Name> {

@@ -217,6 +217,7 @@ fn queries() -> Vec<Query> {
         Query::EmptyBlock { ino, offset: 3 },
         Query::HiddenSnapshots,
         Query::Incidents,
+        Query::OmitsExpiring { ino },
     ]
 }
 
@@ -331,6 +332,7 @@ fn answers() -> Vec<Answer> {
             program: fs::HitProgram { name: "b".into(), harm: fs::Harm::LostChanges },
             is_restarted: true,
         }]),
+        Answer::Flag(true),
     ]
 }
 

@@ -65,6 +65,7 @@ macro_rules! within {
 within! { Answer:
     Answer::Attributes(attributes) => attributes, Attributes;
     Answer::Bytes(bytes) => bytes, Bytes;
+    Answer::Flag(flag) => flag, bool;
     Answer::Directory { entries, end } => Page { entries, end }, Page;
     Answer::Content(content) => content, Content;
     Answer::Offset(offset) => offset, Option<u64>;
@@ -184,6 +185,10 @@ pub fn details(ino: Ino) -> Ask<Details> {
 
 pub fn snapshots(ino: Ino, within: Ino) -> Ask<Vec<SnapshotEntry>> {
     of(Query::Snapshots { ino, within })
+}
+
+pub fn omits_expiring(ino: Ino) -> Ask<bool> {
+    of(Query::OmitsExpiring { ino })
 }
 
 pub fn hidden_snapshots() -> Ask<Bytes> {

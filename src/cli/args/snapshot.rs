@@ -72,9 +72,12 @@ pub struct SnapshotRestoreArgs {
     /// Do so even if programs use files there, and ask nothing
     #[arg(long, requires = "replace")]
     pub force: bool,
-    /// Delete the expiring and ephemeral files too that the snapshot has omitted
+    /// Delete the files too that the snapshot has omitted: ephemeral ones, and before 0.13.0 expiring ones
     #[arg(long, requires = "replace")]
     pub delete_expiring: bool,
+    /// Restore files without their expiries, so that expired files stay too
+    #[arg(long)]
+    pub no_expiry: bool,
     /// Put back only what is missing, and change nothing that exists. Journals of existing databases are left out
     #[arg(long, conflicts_with = "replace")]
     pub missing: bool,

@@ -22,7 +22,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// The library puts these names into its errors and warnings.
-const FLAGS: OptionNames = OptionNames { to: "--to", missing: "--missing", replace: "--replace" };
+const FLAGS: OptionNames =
+    OptionNames { to: "--to", missing: "--missing", replace: "--replace", no_expiry: "--no-expiry" };
 
 pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
     use SnapshotCommand::*;
@@ -186,7 +187,8 @@ async fn restore(
     let is_link = source_kind == Some(FileKind::Symlink);
 
     // Collect all that will be reported first, because running the restore consumes it.
-    let restore = snapshot.prepare_restore(from, to, Existing::of(args.replace, args.missing), &FLAGS).await?;
+    let restore =
+        snapshot.prepare_restore(from, to, Existing::of(args.replace, args.missing), args.no_expiry, &FLAGS).await?;
     if !args.delete_expiring {
         restore.check_omitted("--delete-expiring").await?;
     }
@@ -207,7 +209,7 @@ async fn restore(
     // A database that runs in the target can damage the restored files.
     let mut tolerated = Tolerated::Nobody;
     if args.replace {
-        tolerated = report::check_users(tree, to, args.force, args.dry_run).await?;
+        tolerated = report::check_users_except(tree, to, restore.kept(), args.force, args.dry_run).await?;
     }
     if !args.dry_run {
         let mut progress = Progress::new();

@@ -57,8 +57,8 @@ async fn warning_if_misleading(client: &Client, path: &TreePath, set: Option<Ttl
     let is_to_expire = set.is_some_and(|ttl| ttl.ns > 0);
     match client.metadata(path).await.ok()?.kind() {
         FileKind::Directory if is_to_expire => Some(format!(
-            "{path} expires only once it is empty, and its files keep their expiries; for new files, set its ttl back to 0, \
-             and set its attribute keelfs.default-ttl, such as '1h unchanged'"
+            "{path} expires only while it is empty; for the files that it gets, set its attribute keelfs.default-ttl, such \
+             as '1h unchanged'"
         )),
         FileKind::Directory => {
             let Ok(Some(default)) = client.default_ttl(path).await else { return None };
@@ -76,7 +76,7 @@ pub async fn warn_of_snapshots(client: &Client, path: &TreePath, set: Option<Ttl
         && let Ok(versions) = client.versions(path.as_ref(), follows_links).await
         && versions.iter().any(|version| !version.snapshots.is_empty())
     {
-        warn(&format!("earlier snapshots keep {path} after its expiry; `keelfs history` lists them"));
+        warn(&format!("snapshots keep {path} after its expiry; `keelfs history` lists them"));
     }
 }
 

@@ -21,7 +21,7 @@
 //! | `missing` | which names `--missing` brings back |
 //! | `journals` | which names would damage a database |
 //! | `databases`, `users` | which databases and other programs use the target |
-//! | `omitted` | which files a rollback would delete only because snapshots omit them |
+//! | `omitted` | which files a rollback would delete only because the snapshot omits them |
 //! | `member_tree` | which names remain after the archives of a chain |
 //! | `selection` | the restore of only one directory from archives |
 
@@ -46,7 +46,8 @@ pub use omitted::check_archive_of_snapshot;
 pub use preview::Preview;
 pub use selection::{Selection, Selector};
 pub use staging::{Observer, Plan, Staging, bash_word};
-pub use steps::{drop_expiry, is_record};
+pub use steps::{drop_expiry, expired_warning, is_record};
+pub(crate) use steps::{expiry as saved_expiry, is_folder};
 pub use tasks::{Failed, in_task};
 pub use upload::{Top, Upload};
 pub use users::{Tolerated, signs_of_use};

@@ -1,13 +1,15 @@
 //! Keeps a rollback from deleting the files that its snapshot omits.
 //!
-//! A snapshot has no expiring or ephemeral files, and a rollback deletes all that its snapshot lacks. An upload that
-//! expires in a month would be deleted, although it has not changed since the snapshot. So such a rollback is refused.
+//! A snapshot has no ephemeral files, and one from before format 19 has no expiring files either. A rollback deletes all
+//! that its snapshot lacks. An upload that expires in a month would be deleted, although it has not changed since the
+//! snapshot. So such a rollback is refused.
 //!
 //! Decision: `--force` does not override this refusal, because scripts give that flag for another reason.
 
 use super::effects::{PathMap, list};
-use super::steps::expiry;
+use super::steps::{EPHEMERAL, expiry};
 use crate::{Client, Error, Result, TreePath};
+use keelfs_archive::Start;
 use keelfs_fs::{Attributes, ExpiryChange, FileKind, Refusal, SnapshotEntry};
 use keelfs_proxy::{Failure, ask};
 
@@ -42,9 +44,9 @@ pub(super) async fn check_snapshot(
     Ok(())
 }
 
-/// Fail if `target` has an expiring or ephemeral file. An archive does not say when its snapshot was taken, so newer
-/// files count too.
-pub async fn check_archive_of_snapshot(live: &Client, target: &TreePath, option: &str) -> Result {
+/// Fail if `target` has a file of a kind that the archive omits. An archive does not say when its snapshot was taken, so
+/// newer files count too.
+pub async fn check_archive_of_snapshot(live: &Client, target: &TreePath, archive: &Start, option: &str) -> Result {
     let failed = |failure| Error::call("restore", target, &failure);
     let found = live.find(target).await.map_err(failed)?;
     for (path, file) in deletable(&list(live, found).await.map_err(failed)?) {
@@ -53,7 +55,8 @@ pub async fn check_archive_of_snapshot(live: &Client, target: &TreePath, option:
             Err(Failure::Refused(Refusal::NoSuchInode)) => continue,
             details => details.map_err(failed)?,
         };
-        if let Ok(Some(ExpiryChange::At { .. } | ExpiryChange::InsideAt { .. })) = expiry(&details.xattrs) {
+        let expiry = expiry(&details.xattrs).unwrap_or_default();
+        if expiry == EPHEMERAL || (archive.lacks_expiring() && expiry.is_some_and(ExpiryChange::sets_deadline)) {
             return Err(refusal(target, path, option));
         }
     }
@@ -67,8 +70,8 @@ fn deletable(tree: &PathMap<Attributes>) -> impl Iterator<Item = (&Vec<u8>, &Att
 
 fn refusal(target: &TreePath, path: &[u8], option: &str) -> Error {
     let why = format!(
-        "this would delete {}, which the snapshot lacks; snapshots omit expiring and ephemeral files. Move such files \
-         elsewhere, restore only what has changed, or delete them with {option}",
+        "this would delete {}, which the snapshot lacks; snapshots omit ephemeral files, and those from before \
+         0.13.0 omit expiring files too. Move such files elsewhere, restore only what has changed, or delete them with {option}",
         target.join(path)
     );
     Error::other(why).during("restore", target)

@@ -40,25 +40,22 @@ impl StepSender {
         self.client.execute(Command::Restore(step), data).await
     }
 
-    /// Nothing may expire while the tree is being built, so the saved deadline is set only at the end of the restore.
-    /// But a snapshot leaves out only the inodes that have a deadline, and would keep this inode's data. So the inode
-    /// first gets a provisional deadline, and only then its data.
-    pub async fn make_expiring(
-        &self,
-        at: Location,
-        node: NewNode,
-        changes: AttributeChanges,
-        data: Bytes,
-    ) -> Result<Ino, Failure> {
+    /// Nothing may expire while the tree is being built, so the saved deadline is set only at the end of the restore. By
+    /// then the file may have hard links, and would be refused a first expiry. So it gets a provisional one now.
+    pub async fn prepare_expiry(&self, ino: Ino, saved: Option<ExpiryChange>) -> Result<(), Failure> {
         const YEAR_NS: u64 = 365 * 24 * 3600 * 1_000_000_000;
-        let ino = self.make(at, node, changes, Bytes::new()).await?.ino;
-        self.submit(Command::SetExpiry { ino, expiry: ExpiryChange::After { ns: YEAR_NS } }).await?;
-        if !data.is_empty() {
-            self.write(ino, 0, data).await?;
-            // The write has changed the times.
-            self.set_attributes(ino, changes).await?;
+        if !saved.is_some_and(ExpiryChange::sets_deadline) {
+            return Ok(());
         }
-        Ok(ino)
+        self.submit(Command::SetExpiry { ino, expiry: ExpiryChange::After { ns: YEAR_NS } }).await
+    }
+
+    /// See [`RestoreStep::Inherit`]. Before format 19, a restored file inherits nothing.
+    pub async fn inherit_expiry(&self, ino: Ino) -> Result<(), Failure> {
+        match self.submit(Command::Restore(RestoreStep::Inherit { ino })).await {
+            Err(Failure::Refused(Refusal::Unsupported)) => Ok(()),
+            inherited => inherited,
+        }
     }
 
     pub async fn write(&self, ino: Ino, offset: u64, data: Bytes) -> Result<(), Failure> {
@@ -143,6 +140,22 @@ pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal
         Some(unix_seconds @ 1..) => Ok(Some(ExpiryChange::At { unix_seconds })),
         _ => syntax::parse_expires(value).map(Some),
     }
+}
+
+/// Whether these are the saved attributes of a folder for temporary files.
+pub fn is_folder(xattrs: &[(Bytes, Bytes)]) -> bool {
+    let default_ttl = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::DefaultTtl));
+    default_ttl.is_some_and(|(_, value)| value.ends_with(b" inside") || value.ends_with(b" unchanged"))
+}
+
+/// The warning for restored files whose deadline [has passed](has_passed). `source` is "backup" or "snapshot".
+pub fn expired_warning(files: usize, source: &str, option: &str) -> Option<String> {
+    (files > 0).then(|| {
+        format!(
+            "files that have expired since the {source}: {files}. The cluster deletes them again, unless they leave their \
+             folder for temporary files; to keep them, restore with {option}"
+        )
+    })
 }
 
 /// Whether the restored file will be deleted again at once. An [`EPHEMERAL`] file is not restored at all.

@@ -70,7 +70,8 @@ impl State {
 
     pub(super) fn check_folder_deadlines(&self) -> Result<(), Broken> {
         for (ino, _) in self.inodes.iter().filter(|(_, inode)| inode.expires_inside()) {
-            let is_inside = self.derived.parents(*ino).all(|parent| self.folder_of(parent).is_some());
+            let is_folder_above = |parent| self.folder_of(parent).is_some();
+            let is_inside = self.linked_inode(*ino).is_err() || self.derived.parents(*ino).any(is_folder_above);
             ensure("I23", is_inside, || format!("inode {} has left its folder, and still expires", ino.0))?;
         }
         Ok(())

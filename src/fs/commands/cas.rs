@@ -42,7 +42,7 @@ impl State {
         expiry: ExpiryChange,
         length: u32,
     ) -> Outcome {
-        self.check_replace(ino, expected, length.into())?;
+        self.check_replace(ino, expected, expiry, length.into())?;
         self.replace_content(entry, ino, length);
         self.change_deadline(entry, ino, expiry);
         self.attributes_reply(ino)
@@ -58,7 +58,7 @@ impl State {
         pieces: &[Ino],
     ) -> Outcome {
         self.checked_pieces(entry, pieces.iter().copied())?;
-        self.check_replace(ino, expected, self.length_of_pieces(pieces))?;
+        self.check_replace(ino, expected, expiry, self.length_of_pieces(pieces))?;
         self.replace_with_pieces(entry, ino, pieces);
         self.change_deadline(entry, ino, expiry);
         // Releasing a piece deletes it. Its data stays, because the file now refers to the same bodies.
@@ -68,12 +68,13 @@ impl State {
         self.attributes_reply(ino)
     }
 
-    fn check_replace(&self, ino: Ino, expected: LogIndex, length: u64) -> Result<(), Refusal> {
+    fn check_replace(&self, ino: Ino, expected: LogIndex, expiry: ExpiryChange, length: u64) -> Result<(), Refusal> {
         let file = self.file(ino)?;
         // A file without a name is refused. Another writer that expected the same version may have renamed a new file
         // over this one (`user.keelfs.replace-if`), and only one of the two writers may succeed.
         self.linked_inode(ino)?;
         check_version(file, Expected::Version(expected))?;
+        self.check_expiry_change(ino, expiry)?;
         self.check_quotas_for_data(ino, length, file.allocated())
     }
 
@@ -129,6 +130,7 @@ impl State {
     fn prepare_put_into(&mut self, entry: &Entry, ino: Ino, target: PutTarget, length: u64) -> Result<(), Refusal> {
         let file = self.file(ino)?;
         check_version(file, target.expected)?;
+        self.check_expiry_change(ino, target.expiry)?;
         self.check_quotas_for_data(ino, length, file.allocated())?;
 
         let was_temporary = file.expires_inside();

@@ -51,11 +51,12 @@ impl State {
         self.record_event_with_deleted(EventKind::Remove, parent, name, ino, deleted);
     }
 
-    /// Record that an inode is about to lose `names`, which are all its names.
+    /// Record that an inode is about to lose `names`.
     pub(super) fn record_removals(&mut self, names: &[(Ino, Name)], ino: Ino) {
         self.events.is_incomplete |= names.len() > EVENT_NAMES_MAX;
+        let are_all = self.links_of(ino).nth(names.len()).is_none();
         for (position, (parent, name)) in names.iter().enumerate() {
-            let is_last = position.saturating_add(1) == names.len();
+            let is_last = are_all && position.saturating_add(1) == names.len();
             self.record_event_with_deleted(EventKind::Remove, *parent, name, ino, is_last.then_some(ino));
         }
     }

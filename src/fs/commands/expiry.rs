@@ -9,11 +9,11 @@
 //!
 //! * A file expires at a log entry, not at an instant, because all replicas must agree when it last existed. Only the
 //!   cluster time in that entry decides, and no clock. So a file outlives its deadline until that entry is committed.
-//! * The deadline belongs to the inode. All names are removed together, and a file that is open becomes an *orphan*: an
-//!   inode without a name.
+//! * The deadline belongs to the inode, and removes [all its names](super::new_names). A file that is open becomes an
+//!   *orphan*: an inode without a name.
 //! * A directory does not expire until it is empty.
-//! * A *temporary file* does not expire until it is unlocked. Such a file has its deadline from a *folder for temporary
-//!   files*, a directory that gives a deadline to everything that is created below it or moved there (`temporary.rs`).
+//! * A *temporary file* loses only its names in folders, and only when it is unlocked. Such a file has its deadline
+//!   from a [folder for temporary files](super::temporary).
 //!
 //! Users may also set and read a deadline as a date (`user.keelfs.expires`). The leader's wall clock converts between
 //! dates and cluster times.
@@ -21,6 +21,7 @@
 use crate::state::expiry_setting::ExpirySetting;
 use crate::state::{Entry, State};
 use crate::{ClusterTime, ExpiryChange, Ino, Outcome, Refusal, Reply, SessionId, Timestamp};
+use itertools::Itertools;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::EPHEMERAL_NAMES_AT_ONCE_MAX;
 
@@ -38,6 +39,7 @@ impl State {
         if ino == Ino::ROOT {
             return Err(Refusal::NotPermitted);
         }
+        self.check_expiry_change(ino, expiry)?;
         self.change_deadline(entry, ino, expiry);
         self.update_metadata(entry, ino, |_| {});
         Ok(Reply::Done)
@@ -49,7 +51,7 @@ impl State {
             ExpiryChange::Keep => return,
             ExpiryChange::After { ns } => ExpirySetting::Plain(entry.deadline_after(ns)),
             ExpiryChange::At { unix_seconds } => ExpirySetting::Plain(deadline_at(entry, unix_seconds)),
-            ExpiryChange::InsideAt { unix_seconds } if self.is_in_one_folder(ino) => {
+            ExpiryChange::InsideAt { unix_seconds } if self.may_have_folder_deadline(ino) => {
                 ExpirySetting::Inside(deadline_at(entry, unix_seconds))
             }
             ExpiryChange::Clear | ExpiryChange::InsideAt { .. } => ExpirySetting::Unset,
@@ -73,6 +75,7 @@ impl State {
         }
         if ephemeral {
             self.linked_inode(ino)?;
+            self.check_may_expire(ino)?;
         }
         self.update_metadata(entry, ino, |inode| {
             inode.rare.update(|rare| rare.ephemeral = ephemeral.then_some(entry.session))
@@ -87,10 +90,19 @@ impl State {
         let is_due = inode.effective_deadline() == Some(deadline) && deadline <= entry.now;
         // A deliberate bug, which the simulation must find: a file expires although its deadline was renewed.
         let skips_check = bugs::is_enabled(Bug::ExpiryWithoutRecheck);
-        if (is_due || skips_check) && !self.waits_for_unlock(ino) {
-            let setting = inode.rare.get().deadline;
+        if !(is_due || skips_check) || self.waits_for_unlock(ino) {
+            return Ok(Reply::Done);
+        }
+
+        let setting = inode.rare.get().deadline;
+        if self.rules().expires_names() && inode.expires_inside() {
+            let in_folders = self.names_in_folders(ino).map(|(name, _)| name).collect_vec();
+            self.remove_names(entry, ino, &in_folders);
+        } else {
             self.remove_all_names(entry, ino);
-            // `remove_all_names` has cleared the folder deadline, by which `check_lockable` recognizes an expired file.
+        }
+        // The removal has cleared the folder deadline, by which `check_lockable` recognizes an expired file.
+        if self.linked_inode(ino).is_err() {
             self.put_deadline(ino, setting);
         }
         Ok(Reply::Done)

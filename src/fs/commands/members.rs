@@ -125,6 +125,9 @@ impl State {
         if !self.rules().records_moves() && Rules(format).records_moves() {
             self.update_inode(Ino::ROOT, |root| root.mark_moved(entry.index));
         }
+        if !self.rules().snapshots_have_expiring() && Rules(format).snapshots_have_expiring() {
+            self.snapshots.expiring_shown_since = Some(entry.index);
+        }
         self.format = self.format.max(format);
         Ok(Reply::Done)
     }

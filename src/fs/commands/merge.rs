@@ -30,7 +30,7 @@ impl State {
         if !plan.only_adds {
             merged.restore_directory_attributes(entry, before, plan);
         }
-        if !before.derived.temporary_folders.is_empty() {
+        if before.has_folders() {
             merged.end_deadlines_outside_folders(entry, before, plan);
         }
         merged.restore_quota(plan.top.live, top_quota);
@@ -206,7 +206,7 @@ impl State {
 
     /// End the directory's own deadline if no folder is above it, and those below it if it is no longer a folder.
     fn end_stale_deadlines(&mut self, entry: &Entry, before: &State, directory: Ino) {
-        let has_folder_above = self.is_in_one_folder(directory);
+        let has_folder_above = self.may_have_folder_deadline(directory);
         if !has_folder_above {
             self.end_folder_deadline(directory);
         }

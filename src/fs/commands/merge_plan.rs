@@ -14,7 +14,7 @@ use crate::state::State;
 use crate::state::derived::Branch;
 use crate::state::inode::{Inode, InodeKind};
 use crate::state::touched::Object;
-use crate::{Ino, Location, Name, Refusal};
+use crate::{Ino, Location, NANOS_PER_SECOND, Name, Refusal};
 use keelfs_base::limits::LINKS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -189,8 +189,8 @@ impl State {
         let inode = self.inode(live)?;
         let original = snapshot.inode(saved)?;
         let has_links = inode.has_several_names() || original.has_several_names();
-        let has_same_fields = restored_fields(inode) == restored_fields(original)
-            && self.quotas.get(&live) == snapshot.quotas.get(&saved);
+        let has_same_fields =
+            self.have_same_fields(inode, original) && self.quotas.get(&live) == snapshot.quotas.get(&saved);
         // A copy has no precondition, so a file with one differs from its copy.
         let has_precondition = inode.replace_if().is_some();
         if has_links || has_precondition || !has_same_fields || self.guards_a_command(live) {
@@ -348,11 +348,21 @@ impl State {
     }
 
     fn have_same_attributes(&self, plan: &mut MergePlan, Pair { live, restored }: Pair) -> Result<bool, Refusal> {
-        let has_same_fields = restored_fields(self.inode(live)?) == restored_fields(self.inode(restored)?);
+        let has_same_fields = self.have_same_fields(self.inode(live)?, self.inode(restored)?);
         if !has_same_fields || self.quotas.get(&live) != self.quotas.get(&restored) {
             return Ok(false);
         }
         are_equal(plan, self.xattrs_of(live), self.xattrs_of(restored))
+    }
+
+    /// A copy gets its deadline through the attribute `expires`, which is rounded to seconds.
+    fn have_same_fields(&self, one: &Inode, other: &Inode) -> bool {
+        let rounding_ns = if self.rules().snapshots_have_expiring() { NANOS_PER_SECOND.into() } else { 0 };
+        let have_same_deadline = match (one.deadline(), other.deadline()) {
+            (Some(one), Some(other)) => one.0.abs_diff(other.0) <= rounding_ns,
+            (one, other) => one == other,
+        };
+        have_same_deadline && restored_fields(one) == restored_fields(other)
     }
 }
 
@@ -370,7 +380,7 @@ fn are_equal<T: PartialEq>(
     Ok(one.next().is_none())
 }
 
-/// The fields of an inode that a restore sets, for comparison.
+/// The fields of an inode that a restore sets, for comparison, without the time of its deadline.
 fn restored_fields(inode: &Inode) -> impl PartialEq {
     let kind = match inode.kind {
         // The entries of a directory are compared one by one, so its counters are left out here.
@@ -380,5 +390,5 @@ fn restored_fields(inode: &Inode) -> impl PartialEq {
         _ => inode.kind.clone(),
     };
     let Inode { mode, uid, gid, atime, mtime, .. } = *inode;
-    (kind, mode, uid, gid, atime, mtime, inode.rare.get().deadline, inode.ephemeral(), inode.replace_if())
+    (kind, mode, uid, gid, atime, mtime, inode.expires_inside(), inode.ephemeral(), inode.replace_if())
 }

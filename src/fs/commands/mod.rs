@@ -26,6 +26,7 @@ pub mod merge;
 pub mod merge_plan;
 pub mod names;
 mod new_names;
+mod older_folders;
 pub mod orphans;
 pub mod queued;
 pub mod quotas;

@@ -1,82 +1,75 @@
-//! What a rename or a hard link means for an expiry, which belongs to the inode and removes all its names.
+//! What a rename or a hard link means for an expiry.
 //!
-//! A file that is moved into a [folder for temporary files](super::temporary) expires like a file that is created
-//! there. Where a new name cannot have that effect without harm, the command is refused as [`Refusal::MUST_COPY`]. A
-//! mount reports `EXDEV`, and programs such as mv(1) then make a copy, which has an expiry of its own. The cases are:
+//! A [folder for temporary files](super::temporary) refuses no name. But a file's own expiry removes all names of the
+//! file, and so must not reach a name that somebody means to keep:
 //!
-//! * A directory with entries is moved into a folder. It may contain files that the caller is not allowed to remove.
-//! * A file would have a new name in a folder, and another name outside, which must stay.
-//! * A file with its own expiry is linked into another directory, or a further name of it replaces a file without such
-//!   an expiry. For example, hardlink(1) would join a document with an equal download, and both would then expire.
+//! * A file with several names gets no expiry of its own, because the others may be a backup from `cp -al`.
+//! * A file with its own expiry cannot be linked into another directory. A mount reports `EXDEV`, and programs such as
+//!   git and rsync then make a copy.
+//! * A further name of such a file cannot replace a file without such an expiry. Otherwise hardlink(1) would join a
+//!   document with an equal download, and both would expire. The error is not `EXDEV`, after which mv(1) would copy.
 //!
 //! Decision: a file with its own expiry may be linked to a free name in its directory. Programs take a lock in that
 //! way, and publish a complete file without replacing another one. The link must then keep the expiry.
 
-use crate::state::State;
 use crate::state::inode::Inode;
-use crate::{Command, Ino, Refusal, SessionId};
+use crate::state::{Entry, State};
+use crate::{ExpiryChange, Ino, Refusal};
 
 /// An inode that a rename moves from one directory to another, or within one.
-#[derive(Clone, Copy)]
 pub(super) struct Arrival {
     pub ino: Ino,
     pub from: Ino,
     pub to: Ino,
-    /// The inode that has the new name so far.
-    pub displaced: Option<Ino>,
+    /// The inode at the new name, as it was before the rename.
+    pub displaced: Option<Inode>,
+    pub is_exchange: bool,
 }
 
 impl State {
+    pub(super) fn check_expiry_change(&self, ino: Ino, expiry: ExpiryChange) -> Result<(), Refusal> {
+        if expiry.sets_deadline() { self.check_may_expire(ino) } else { Ok(()) }
+    }
+
+    /// A renewal is allowed, because all further names were made for a file that was going to expire.
+    pub(super) fn check_may_expire(&self, ino: Ino) -> Result<(), Refusal> {
+        let inode = self.inode(ino)?;
+        let reaches_other_names = inode.has_several_names() && !inode.has_own_expiry();
+        if self.rules().expires_names() && reaches_other_names { Err(Refusal::TooManyLinks) } else { Ok(()) }
+    }
+
     pub(super) fn check_further_name(&self, ino: Ino, parent: Ino) -> Result<(), Refusal> {
         let inode = self.inode(ino)?;
         if !self.rules().checks_new_names() || !inode.is_linked() || self.has_name_in(ino, parent) {
             return Ok(());
         }
-        let folder = self.folder_of(parent);
-        let enters_folder = folder.is_some() && self.derived.parents(ino).all(|other| self.folder_of(other) != folder);
-        if enters_folder || inode.has_own_expiry() { Err(Refusal::MUST_COPY) } else { Ok(()) }
+        if inode.has_own_expiry() || self.folder_refuses_link(ino, parent) { Err(Refusal::MUST_COPY) } else { Ok(()) }
     }
 
-    /// Returns whether the inode must then get the deadline of a folder.
-    pub(super) fn check_arrival(&self, arrival: Arrival) -> Result<bool, Refusal> {
-        if !self.rules().checks_new_names() {
-            return Ok(false);
-        }
-        let Arrival { ino, from, to, displaced } = arrival;
-        let inode = self.inode(ino)?;
-        let displaced = displaced.map(|other| self.inode(other)).transpose()?;
-
-        let enters_folder = self.is_folder_boundary(from, to) && self.folder_of(to).is_some();
-        if enters_folder && (inode.entries() > 0 || inode.has_several_names()) {
-            return Err(Refusal::MUST_COPY);
-        }
+    pub(super) fn check_arrival(&self, arrival: &Arrival) -> Result<(), Refusal> {
+        let inode = self.inode(arrival.ino)?;
         let shares_expiry = inode.has_several_names() && inode.has_own_expiry();
-        if shares_expiry && displaced.is_some_and(|old| !old.has_own_expiry()) {
-            return Err(Refusal::MUST_COPY);
+        let spreads_expiry = shares_expiry && arrival.displaced.as_ref().is_some_and(|old| !old.has_own_expiry());
+        if !self.rules().expires_names() {
+            return self.check_arrival_before_format_19(arrival, spreads_expiry);
         }
-        // An editor may write its new file outside the folder. Saving must not make a permanent file temporary.
-        Ok(enters_folder && displaced.is_none_or(|old| old.deadline().is_some()))
+        if spreads_expiry { Err(Refusal::TooManyLinks) } else { Ok(()) }
     }
 
-    /// A shadow lacks the folders above its directories, and so cannot predict the result of such a command.
-    pub(crate) fn may_be_refused_by_folder(&self, command: &Command) -> bool {
-        match command {
-            Command::Link { ino, parent, .. } | Command::LinkNameless { ino, parent, .. } => {
-                self.inodes.get(ino).is_some_and(Inode::is_linked) && !self.has_name_in(*ino, *parent)
-            }
-            // The rename of a directory is never queued.
-            Command::Rename { from, to, .. } if from.parent != to.parent => {
-                let moved = self.dentry(from.parent, &from.name).and_then(|dentry| self.inodes.get(&dentry.ino));
-                moved.is_some_and(Inode::has_several_names)
-            }
-            _ => false,
+    /// Update the folder deadlines after a rename.
+    pub(super) fn settle_arrival(&mut self, entry: &Entry, arrival: &Arrival) {
+        if !self.rules().expires_names() {
+            return self.settle_arrival_before_format_19(entry, arrival);
         }
-    }
-
-    /// Whether this session has borrowed a folder, or an inode below one, and the folder may refuse names.
-    pub(crate) fn borrows_in_folder(&self, session: SessionId) -> bool {
-        let has_share = |folder: &Ino| self.delegations.shares.contains(&(*folder, session));
-        self.rules().checks_new_names() && self.derived.temporary_folders.iter().any(has_share)
+        let Arrival { ino, from, to, .. } = *arrival;
+        if self.is_folder_boundary(from, to) {
+            self.place(entry, ino, to);
+        }
+        // An editor saves a file by replacing it with a new one. That must not hand the file over to the folder.
+        let replaces_spared = arrival.displaced.as_ref().is_some_and(|old| !old.expires_inside());
+        if replaces_spared && self.folder_of(to).is_some() {
+            self.end_folder_deadline(ino);
+        }
     }
 
     pub(super) fn has_name_in(&self, ino: Ino, directory: Ino) -> bool {

@@ -53,7 +53,19 @@ impl State {
                 let plan = self.plan_partial_merge(*directory, name, *inner, *source)?;
                 self.merge(entry, &plan, RestoredQuota::from_step(*quota))
             }
+            RestoreStep::Inherit { ino } => self.inherit_restored(entry, *ino),
         }
+    }
+
+    /// The walk enters `top` even if that is a folder: the hidden directory may have the attributes of its target.
+    fn inherit_restored(&mut self, entry: &Entry, top: Ino) -> Outcome {
+        let parent = self.derived.parent(top).ok_or(Refusal::NoSuchInode)?;
+        let Some(ttl_ns) = self.folder_ttl_ns(parent).inside() else { return Ok(Reply::Done) };
+        let mut restored = self.inodes_below(top);
+        restored.push(top);
+        restored.retain(|ino| self.inode(*ino).is_ok_and(|inode| inode.deadline().is_none()));
+        self.give_folder_deadlines(entry, restored, ttl_ns);
+        Ok(Reply::Done)
     }
 
     fn restore_inode(
@@ -76,7 +88,7 @@ impl State {
         changes.check()?;
 
         let ino = self.create(entry, parent, &directory, name, kind, RequestedMode::NO_PERMISSIONS);
-        // A restored inode must have only the deadline that was saved with it, which the client sets later.
+        // The client sets the deadlines when the tree is complete.
         self.end_folder_deadline(ino);
         self.put_data(entry, ino, 0, length);
         self.set_attributes(entry, ino, changes)

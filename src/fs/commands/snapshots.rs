@@ -206,6 +206,8 @@ impl State {
 
     fn is_unchanged_since_last_run(&self, schedule: &Name) -> bool {
         let last = self.snapshots.all().iter().rfind(|snapshot| snapshot.record.schedule.as_ref() == Some(schedule));
+        // The first snapshot of format 19 shows more of the same tree.
+        let last = last.filter(|last| !(last.tree.omits_expiring() && self.rules().snapshots_have_expiring()));
         last.is_some_and(|last| last.tree.visible_hash() == self.tree_for_snapshot().visible_hash())
     }
 

@@ -47,13 +47,19 @@ pub enum ExpiryChange {
     At {
         unix_seconds: i64,
     },
-    /// As `At`, but the deadline ends when the inode is moved out of its folder for temporary files. A restore uses
-    /// this to give a temporary file its saved deadline. Since format 15.
+    /// As `At`, but the deadline counts as that of a folder for temporary files. A restore uses this to give a temporary
+    /// file its saved deadline. Since format 15.
     ///
-    /// All names of the inode must be below one such folder. Otherwise the effect is that of `Clear`.
+    /// The inode must have a name below such a folder. Otherwise the effect is that of `Clear`.
     InsideAt {
         unix_seconds: i64,
     },
+}
+
+impl ExpiryChange {
+    pub fn sets_deadline(self) -> bool {
+        !matches!(self, ExpiryChange::Keep | ExpiryChange::Clear)
+    }
 }
 
 /// Modes of `fallocate(2)`.

@@ -301,10 +301,10 @@ impl Command {
             }
             Command::SetInsideTtl { ino, .. } => {
                 let event = AttributesOf(*ino);
-                since(TEMPORARY_FOLDERS_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, event)
+                since(TEMPORARY_FOLDERS_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Costly, event)
             }
             Command::SetUnchangedTtl { ino, .. } => {
-                since(UNCHANGED_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, AttributesOf(*ino))
+                since(UNCHANGED_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Costly, AttributesOf(*ino))
             }
             // The content is stored already, in the pieces. They are operands because the command deletes them.
             Command::ReplaceStaged { ino, pieces, .. } => {
@@ -379,6 +379,7 @@ impl SnapshotCommand {
 impl RestoreStep {
     fn format(&self) -> u32 {
         match self {
+            RestoreStep::Inherit { .. } => 19,
             RestoreStep::MergePartial { .. } => 18,
             RestoreStep::Merge { .. } => 11,
             RestoreStep::Copy { .. } | RestoreStep::Replace { .. } => SNAPSHOTS_FORMAT,
@@ -406,6 +407,7 @@ impl RestoreStep {
             RestoreStep::Rename { directory, name, to, .. } | RestoreStep::Replace { directory, name, to, .. } => {
                 row(Only(vec![Name(*directory, name), Name(*directory, to)]), NoBody, NoGrowth)
             }
+            RestoreStep::Inherit { ino } => row(Only(vec![Tree(*ino)]), NoBody, NoGrowth),
             RestoreStep::Exchange { directory, .. }
             | RestoreStep::Merge { directory, .. }
             | RestoreStep::MergePartial { directory, .. } => row(AtLeast(vec![Tree(*directory)]), NoBody, NoGrowth),

@@ -85,6 +85,8 @@ pub enum Query {
     HiddenSnapshots,
     /// → [`Answer::Incidents`]
     Incidents,
+    /// Whether the inode is in a snapshot from before format 19, which lacks the files that expire. → [`Answer::Flag`]
+    OmitsExpiring { ino: Ino },
 }
 
 impl Query {
@@ -107,6 +109,7 @@ impl Query {
             | Query::Space { ino }
             | Query::Details { ino }
             | Query::Path { ino }
+            | Query::OmitsExpiring { ino }
             | Query::Snapshots { ino, .. }
             | Query::Quotas { below: ino, .. } => Some(ino),
             Query::Resolve { .. }
@@ -173,6 +176,7 @@ pub enum Answer {
     Losses(Vec<Loss>),
     /// Oldest first.
     Incidents(Vec<Incident>),
+    Flag(bool),
 }
 
 impl Answer {
@@ -203,7 +207,8 @@ impl Answer {
             | Answer::SnapshotSettings(_)
             | Answer::Differences(_)
             | Answer::Losses(_)
-            | Answer::Incidents(_) => {}
+            | Answer::Incidents(_)
+            | Answer::Flag(_) => {}
         }
         self
     }

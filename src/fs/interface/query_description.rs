@@ -118,6 +118,7 @@ impl Query {
             Query::Path { ino } | Query::EmptyBlock { ino, .. } => {
                 since(LaterRelease, Costly, Small, Needs::Inode(*ino))
             }
+            Query::OmitsExpiring { .. } => since(LaterRelease, Cheap, Small, Needs::Nothing),
             Query::Snapshots { .. } => since(LaterRelease, Costly, AtMost(SNAPSHOTS_BYTES), Needs::Nothing),
             Query::SnapshotSettings => since(LaterRelease, Cheap, AtMost(SNAPSHOTS_BYTES), Needs::Nothing),
             Query::Differences { .. } => since(LaterRelease, Costly, AtMost(DIFFERENCES_BYTES), Needs::Nothing),

@@ -130,7 +130,7 @@ impl Refusal {
     /// The cluster has refused a queued change, in this request or an earlier one. The rest of the queue cannot be
     /// executed.
     pub const BROKEN_QUEUE: Refusal = Refusal::Invalid;
-    /// A rename or a link would let a file escape the expiry of its new place, or bring an expiry to a place without
-    /// one. Only a copy can have the new name. Since format 18.
+    /// A link would bring a file's own expiry to another directory, so only a copy can have the new name. Format 18
+    /// also refuses some renames in this way.
     pub const MUST_COPY: Refusal = Refusal::WrongKind;
 }

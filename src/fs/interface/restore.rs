@@ -92,6 +92,13 @@ pub enum RestoreStep {
         quota: Option<Quota>,
         source: Ino,
     },
+
+    // --- since format 19
+    /// If the hidden inode is in a folder for temporary files, give the folder's deadline to each restored inode that
+    /// has none. This comes just before the last step, so that nothing expires while the tree is being built.
+    Inherit {
+        ino: Ino,
+    },
 }
 
 impl RestoreStep {

@@ -55,6 +55,7 @@ impl State {
             Query::Delegations => Ok(Answer::Delegations(self.list_delegations())),
             Query::Losses => Ok(Answer::Losses(self.losses())),
             Query::Incidents => Ok(Answer::Incidents(self.incidents().cloned().collect())),
+            Query::OmitsExpiring { .. } => Ok(Answer::Flag(self.omits_expiring())),
             Query::Details { ino } => self.details(*ino).map(Answer::Details),
             Query::Path { ino } => self.path_to(*ino).map(|path| Answer::Bytes(path.into())).ok_or(Refusal::NoSuchName),
         }

@@ -26,7 +26,7 @@ impl State {
             Cost::ExtentsAt(parent, name) => {
                 self.dentry(parent, name).is_some_and(|old| self.has_many_extents(old.ino, 0, u64::MAX))
             }
-            // A rename can exchange its two names, so either name may be that of a directory that leaves a folder.
+            // A rename can exchange its two names, so either name may be that of a directory that changes its folder.
             Cost::Move(from, to) => {
                 let is_directory = |at: &Location| {
                     self.dentry(at.parent, &at.name).is_some_and(|moved| self.directory(moved.ino).is_ok())

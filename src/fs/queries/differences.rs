@@ -115,16 +115,17 @@ impl<'a> Side<'a> {
     }
 }
 
-/// The inodes from `first` on that differ between two trees, in order. Inodes that expire or are ephemeral in both
-/// trees are left out, because snapshots do not show them.
+/// The inodes from `first` on that differ between two trees, in order. An inode is left out if one of the snapshots
+/// hides it, and would also hide it as it is in the other tree.
 fn differing_inodes<'a>(old: &'a State, new: &'a State, first: Ino) -> impl Iterator<Item = Ino> + 'a {
     let changed = old.inodes.diff(&new.inodes, Some(first)).map(|(ino, ..)| *ino);
     // `Command::ExchangeEntries` moves inodes without changing them, so the index of names is compared too.
     let first_link = (first, Ino(0), 0);
     let moved = old.derived.links.diff(&new.derived.links, Some(first_link)).map(|((ino, ..), ..)| *ino);
 
-    // An inode without a name must not count as transient: an inode that has a name in only one tree is listed.
-    let is_transient =
-        |tree: &State, ino| tree.inodes.get(&ino).is_some_and(|inode| inode.is_linked() && !inode.is_lasting());
-    changed.merge(moved).dedup().filter(move |ino| !(is_transient(old, *ino) && is_transient(new, *ino)))
+    // An inode that has a name in only one tree is listed.
+    let is_hidden = move |tree: &State, ino| {
+        tree.inodes.get(&ino).is_some_and(|inode| inode.is_linked() && !(old.shows(inode) && new.shows(inode)))
+    };
+    changed.merge(moved).dedup().filter(move |ino| !(is_hidden(old, *ino) && is_hidden(new, *ino)))
 }

@@ -27,7 +27,8 @@ impl State {
             Virtual::Ttl => self.seconds_left(inode).map(|seconds| seconds.to_string()),
             Virtual::Expires => self.expires(inode).map(|seconds| seconds.to_string()),
             Virtual::DefaultTtl => {
-                default_ttl(inode).map(|seconds| format!("{seconds}{}", inode.default_ttl_ns().suffix()))
+                let word = if inode.is_temporary_folder() { inode.default_ttl_ns().suffix() } else { " own" };
+                default_ttl(inode).map(|seconds| format!("{seconds}{word}"))
             }
             Virtual::Ephemeral => inode.ephemeral().map(|_| "session".to_string()),
             Virtual::Quota => self.quotas.get(&ino).map(|quota| syntax::quota_text(*quota)),
@@ -76,7 +77,7 @@ impl State {
     fn copy_would_be_temporary(&self, ino: Ino, inode: &Inode) -> bool {
         let can_have_xattrs = matches!(inode.kind, InodeKind::File { .. } | InodeKind::Directory { .. });
         // A snapshot does not list its folders.
-        let may_have_folders = self.is_snapshot || !self.derived.temporary_folders.is_empty();
+        let may_have_folders = self.is_snapshot || self.has_folders();
         let is_folder = |directory| self.inodes.get(&directory).is_some_and(Inode::is_temporary_folder);
         let is_inside = |parent| self.derived.upwards(parent).any(is_folder);
         can_have_xattrs && may_have_folders && self.derived.parents(ino).any(is_inside)

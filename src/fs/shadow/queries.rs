@@ -34,6 +34,7 @@ impl Shadow {
             | Query::Quotas { .. }
             | Query::Details { .. }
             | Query::Path { .. }
+            | Query::OmitsExpiring { .. }
             | Query::Snapshots { .. }
             | Query::Differences { .. }
             | Query::Usage

@@ -15,8 +15,8 @@ pub enum ExpirySetting<T> {
     Unset,
     /// A deadline that stays with its inode, or a default for the entries of one directory.
     Plain(T),
-    /// A deadline that holds only inside a folder for temporary files, or the default of such a folder. Since format
-    /// 15.
+    /// A deadline that removes only the names in folders for temporary files, or the default of such a folder. Since
+    /// format 15.
     Inside(T),
     /// The default of a folder in which each change renews the deadline. No deadline has this form. Since format 16.
     Unchanged(T),
@@ -36,6 +36,11 @@ impl<T> ExpirySetting<T> {
             ExpirySetting::Inside(value) | ExpirySetting::Unchanged(value) => Some(value),
             ExpirySetting::Unset | ExpirySetting::Plain(_) => None,
         }
+    }
+
+    /// The value, if each change renews the deadline.
+    pub(crate) fn unchanged(self) -> Option<T> {
+        if let ExpirySetting::Unchanged(value) = self { Some(value) } else { None }
     }
 
     /// The text that follows the value in an extended attribute of a backup.

@@ -192,7 +192,7 @@ impl Inode {
         self.nlink > 0
     }
 
-    /// Whether the inode has a name, and will not disappear by itself. Snapshots show only such *lasting* inodes.
+    /// Whether the inode has a name, and will not disappear by itself.
     pub(crate) fn is_lasting(&self) -> bool {
         self.is_linked() && (self.entries() > 0 || !self.is_transient())
     }

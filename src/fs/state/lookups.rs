@@ -1,7 +1,7 @@
 //! Finding an inode or a name, with the refusal for one that is missing or of the wrong kind.
 //!
 //! The tree of a snapshot is a clone of the live state, and so contains inodes that it must not show. In such a tree,
-//! these lookups find only the [lasting](Inode::is_lasting) inodes, and their names.
+//! these lookups find only the [shown](State::shows) inodes, and their names.
 
 use super::State;
 use super::inode::Inode;
@@ -10,7 +10,21 @@ use crate::{Attributes, FileKind, Ino, Name, Outcome, Refusal, Reply};
 
 impl State {
     pub(crate) fn inode(&self, ino: Ino) -> Result<&Inode, Refusal> {
-        self.inodes.get(&ino).filter(|inode| !self.is_snapshot || inode.is_lasting()).ok_or(Refusal::NoSuchInode)
+        self.inodes.get(&ino).filter(|inode| self.shows(inode)).ok_or(Refusal::NoSuchInode)
+    }
+
+    /// A snapshot hides orphans, and ephemeral files, whose presence would claim that their programs run.
+    pub(crate) fn shows(&self, inode: &Inode) -> bool {
+        if !self.is_snapshot {
+            return true;
+        }
+        let is_omitted = inode.ephemeral().is_some() || (self.omits_expiring() && inode.deadline().is_some());
+        inode.is_linked() && (inode.entries() > 0 || !is_omitted)
+    }
+
+    /// Whether this is a snapshot from before format 19, which also hides the inodes that have a deadline.
+    pub(crate) fn omits_expiring(&self) -> bool {
+        self.is_snapshot && self.snapshots.expiring_shown_since.is_none_or(|since| self.applied < since)
     }
 
     pub(crate) fn directory(&self, ino: Ino) -> Result<&Inode, Refusal> {

@@ -89,7 +89,7 @@ use witnesses::Witnesses;
 ///     delegation, which counts its shares (see `delegations`). At most one session has borrowed an inode.
 /// I22 Snapshots have different names and numbers. The tree of each has the hash that it had when it was taken, and
 ///     satisfies I1 to I6, I12 and I16.
-/// I23 If an inode has the deadline of a folder for temporary files, each of its names is below such a folder.
+/// I23 If an inode has the deadline of a folder for temporary files, and has names, one of them is below such a folder.
 #[derive(Clone)]
 pub struct State {
     /// Raised once all nodes support a newer format ([`NodeCommand::Raise`](super::NodeCommand::Raise)).
@@ -135,7 +135,7 @@ pub struct State {
     pub(super) outages: Outages,
     /// `None` until the cluster gets its first witness. Since format 14.
     pub(super) witnesses: Option<Arc<Witnesses>>,
-    /// Whether this is the tree of a snapshot, in which lookups find only [lasting](Inode::is_lasting) inodes.
+    /// Whether this is the tree of a snapshot, which [hides](State::shows) some of its inodes.
     pub(super) is_snapshot: bool,
     pub(super) derived: Derived,
     pub(super) last_parents: LastParents,

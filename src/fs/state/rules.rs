@@ -88,4 +88,20 @@ impl Rules {
     pub fn transactions_keep_expiry(self) -> bool {
         self.0 >= 18
     }
+
+    /// Directories with entries and hard links cannot enter a folder for temporary files.
+    pub fn folders_refuse_names(self) -> bool {
+        self.0 == 18
+    }
+
+    /// An expiry removes only the names that it was meant for: a folder deadline those in folders, and a file with
+    /// several names gets no expiry of its own.
+    pub fn expires_names(self) -> bool {
+        self.0 >= 19
+    }
+
+    /// New snapshots show the files that have a deadline, and a merge accepts the rounded deadlines of their copies.
+    pub fn snapshots_have_expiring(self) -> bool {
+        self.0 >= 19
+    }
 }

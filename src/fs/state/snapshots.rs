@@ -20,6 +20,8 @@ pub(crate) struct Snapshots<Tree> {
     pub counters: Counters,
     /// When an earlier release has last deleted scheduled snapshots to make room.
     pub early_deletion: Option<EarlyDeletion>,
+    /// The entry that has raised the format to 19. Older snapshots go on hiding the files that have a deadline.
+    pub expiring_shown_since: Option<LogIndex>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,6 +18,9 @@ impl State {
         if let Some(deletion) = self.snapshots.early_deletion {
             hash = hash_of(&(hash, deletion));
         }
+        if let Some(index) = self.snapshots.expiring_shown_since {
+            hash = hash_of(&(hash, index));
+        }
         hash
     }
 

@@ -142,7 +142,7 @@ impl State {
                     self.add_inode_and_names(listed, &mut found)?;
                 }
             }
-            (Query::Xattr { name, .. }, _) if is_volatile(name, answer) => return Err(Uncacheable),
+            (Query::Xattr { ino, name }, _) if self.is_volatile(*ino, name, answer) => return Err(Uncacheable),
             (Query::Xattr { ino, .. }, Ok(_) | Err(Refusal::NoSuchXattr))
             | (
                 Query::ReadLink { ino }
@@ -155,6 +155,18 @@ impl State {
             _ => return Err(Uncacheable),
         }
         Ok(found)
+    }
+
+    /// Whether this answer about an attribute may change although its inode is not touched, as with the time.
+    fn is_volatile(&self, ino: Ino, name: &[u8], answer: &Result<Answer, Refusal>) -> bool {
+        let Some(bare_name) = syntax::virtual_name(name) else { return false };
+        match Virtual::named(bare_name) {
+            Some(Virtual::Version) => false,
+            // An inode gets a deadline untouched when a directory above it is moved into a folder for temporary files.
+            // That cannot happen in the root, where each read of the cs733 protocol asks for this attribute.
+            Some(Virtual::Ttl) => answer.is_ok() || self.derived.parents(ino).any(|parent| parent != Ino::ROOT),
+            _ => true,
+        }
     }
 
     /// Fails if there are too many objects.
@@ -182,18 +194,6 @@ impl State {
 pub(crate) fn at_most(limit: usize, mut objects: impl Iterator<Item = Object>) -> Option<Vec<Object>> {
     let found = objects.by_ref().take(limit).collect();
     objects.next().is_none().then_some(found)
-}
-
-/// Whether this answer about an attribute may change although its inode is not touched: with the time, or with a lock.
-fn is_volatile(name: &[u8], answer: &Result<Answer, Refusal>) -> bool {
-    let Some(bare_name) = syntax::virtual_name(name) else { return false };
-    match Virtual::named(bare_name) {
-        Some(Virtual::Version) => false,
-        // The remaining time to live falls by itself. But the refusal for an inode without a deadline stays true until
-        // a command sets a deadline.
-        Some(Virtual::Ttl) => answer.is_ok(),
-        _ => true,
-    }
 }
 
 impl Attributes {

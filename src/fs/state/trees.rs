@@ -52,6 +52,7 @@ impl State {
         };
         // `queries/snapshot_sizes.rs` needs this count.
         tree.snapshots.counters.shared_extents = record.shared_extents;
+        tree.snapshots.expiring_shown_since = self.snapshots.expiring_shown_since;
         tree
     }
 

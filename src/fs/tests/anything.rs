@@ -225,6 +225,7 @@ fn restore_step() -> impl Strategy<Value = RestoreStep> {
             .prop_map(|(parent, name, node, changes, length)| RestoreStep::Make { parent, name, node, changes, length }),
         1 => (ino(), number(), 0..12_u32).prop_map(|(ino, offset, length)| RestoreStep::Write { ino, offset, length }),
         1 => (ino(), ino(), at()).prop_map(|(ino, parent, name)| RestoreStep::Link { ino, parent, name }),
+        1 => ino().prop_map(|ino| RestoreStep::Inherit { ino }),
         2 => (ino(), at(), ino(), at()).prop_map(|(directory, name, inner, to)| RestoreStep::Rename { directory, name, inner, to }),
         2 => (ino(), at(), ino(), quota.clone(), any::<bool>())
             .prop_map(|(directory, name, inner, quota, only_adds)| RestoreStep::Merge { directory, name, inner, quota, only_adds }),

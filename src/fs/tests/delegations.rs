@@ -186,8 +186,9 @@ fn a_scoped_certificate_borrows_only_what_lies_wholly_below_its_root() {
 }
 
 #[test]
-fn only_what_a_folder_may_refuse_is_not_queued() {
-    let mut fs = TestFs::new();
+fn only_what_a_folder_of_format_18_may_refuse_is_not_queued() {
+    let mut fs = TestFs::with_oldest_format();
+    fs.propose(Command::Node(NodeCommand::Raise { format: 18 })).unwrap();
     let [folder, outside] = ["tmp", "outside"].map(|at| fs.directory(at));
     let below = fs.make_in(folder, "below", NewNode::Directory);
     let [ino, single] = ["linked", "single"].map(|at| fs.make_in(outside, at, NewNode::File));

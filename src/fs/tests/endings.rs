@@ -66,8 +66,9 @@ fn all_names_of_a_file_expire_together() {
     let mut fs = TestFs::new();
     let directory = fs.directory("d");
     let file = fs.file("f");
-    attributes(fs.run(Command::Link { ino: file, parent: directory, name: name("g") }));
     fs.run(expire_after(file, 1)).unwrap();
+    attributes(fs.run(Command::Link { ino: file, parent: Ino::ROOT, name: name("g") }));
+    fs.rename((Ino::ROOT, "g"), (directory, "g"), RenameMode::Replace).unwrap();
     fs.expire_until(fs.now + SECOND);
     assert_eq!((fs.names(Ino::ROOT).len(), fs.names(directory).len()), (1, 0));
     assert_eq!(fs.stat(directory).version.0, fs.index);

@@ -103,7 +103,9 @@ fn words(fs: &mut TestFs) -> Vec<String> {
 fn a_change_has_events_at_all_names_and_a_repeated_request_has_none() {
     let mut fs = TestFs::new();
     let (directory, ino) = (fs.directory("d"), fs.file("f"));
-    fs.run(Command::Link { ino, parent: directory, name: name("g") }).unwrap();
+    fs.run(Command::SetExpiry { ino, expiry: ExpiryChange::After { ns: SECOND } }).unwrap();
+    fs.run(Command::Link { ino, parent: Ino::ROOT, name: name("g") }).unwrap();
+    fs.rename((Ino::ROOT, "g"), (directory, "g"), RenameMode::Replace).unwrap();
     let (append, length) = fs.next_request(Command::Append { ino, length: 1 });
     fs.apply(&append, length).unwrap();
     assert_eq!(words(&mut fs), ["Write /f", "Write /d/g"]);

@@ -40,7 +40,7 @@ fn the_entries_of_a_directory_are_exchanged_in_one_step() {
     let root = fs.stat(Ino::ROOT);
     assert_eq!((root.mode, root.uid, root.nlink, fs.stat(hidden).mode), (0o2750, 7, 4, 0o755));
     assert_eq!(fs.xattr(Ino::ROOT, "user.a").unwrap(), "b");
-    assert_eq!(fs.xattr(Ino::ROOT, "user.keelfs.default-ttl").unwrap(), "1");
+    assert_eq!(fs.xattr(Ino::ROOT, "user.keelfs.default-ttl").unwrap(), "1 own");
     assert_eq!(fs.xattr(Ino::ROOT, "user.keelfs.ttl"), Err(Refusal::NoSuchXattr), "the root never expires");
 
     let before = tree(&fs.state);

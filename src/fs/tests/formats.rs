@@ -28,6 +28,8 @@ const ITEMS_17: &str = include_str!("items-17.hex");
 const STATE_HASH_17: &str = "fea082d1712f1acbebc1131b9180e43f";
 const ITEMS_18: &str = include_str!("items-18.hex");
 const STATE_HASH_18: &str = "2f1262aebf026b7312ddcf33a9e1fd31";
+const ITEMS_19: &str = include_str!("items-19.hex");
+const STATE_HASH_19: &str = "8e99b86483a4c5e1a6ae086f26af1029";
 const STATE_HASH_15: &str = "a1a02bb613d0c08dd3bce89d829254ed";
 const STATE_HASH_14: &str = "7f7a99a415fa86dfdda33a496828bfbd";
 const STATE_HASH_13: &str = "d18223f5ee8fc8a60010a1a1eddedb1f";
@@ -310,6 +312,7 @@ fn requests_in_old_logs_can_be_read() {
         since_format_15(),
         since_format_16(),
         since_format_18(),
+        vec![Command::Restore(RestoreStep::Inherit { ino: Ino(2) })],
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
@@ -447,7 +450,14 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     let moved_in = apply(as_root(118, Command::Rename { from, to, mode, moved: None, replaced: None }));
     assert!(moved_in.inode(ino).unwrap().expires_inside());
     compare_state(&moved_in, ITEMS_18, STATE_HASH_18);
-    assert_eq!(apply(raise(2)).format(), 18, "the format never falls");
+    apply(raise(19));
+    // The file gets a further name in the outer folder, and with it that folder's deadline.
+    apply(as_root(119, Command::Link { ino, parent: Ino::ROOT, name: name("worn") }));
+    let create = SnapshotCommand::Create { name: name("with expiring"), verdict: Verdict::Fits };
+    let linked = apply(as_root(120, Command::Snapshot(create)));
+    assert!(linked.inode(ino).unwrap().has_several_names());
+    compare_state(&linked, ITEMS_19, STATE_HASH_19);
+    assert_eq!(apply(raise(2)).format(), 19, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");

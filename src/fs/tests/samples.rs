@@ -37,6 +37,7 @@ fn queries(ino: Ino) -> Vec<Query> {
         Query::EmptyBlock { ino, offset: 0 },
         Query::HiddenSnapshots,
         Query::Incidents,
+        Query::OmitsExpiring { ino },
     ];
     lookups.into_iter().chain(xattrs).chain(others).collect()
 }

@@ -143,10 +143,18 @@ fn with_quotas_a_write_and_an_expiry_visit_each_directory_once() {
     fs.limit_bytes(top, 10 * NAMES);
     let mut append = |length| within(LINEAR, || fs.run_unchecked(Command::Append { ino: file, length }).map(drop));
     assert_eq!([append(11), append(10), append(1)], [Err(Refusal::QuotaExceeded), Ok(()), Err(Refusal::QuotaExceeded)]);
-    fs.run(Command::SetExpiry { ino: file, expiry: ExpiryChange::After { ns: 0 } }).unwrap();
+
+    // The whole tree enters a folder for temporary files, and one name stays outside.
+    fs.add_link(file, Ino::ROOT, "outside");
+    let folder = fs.directory("tmp");
+    fs.run_unchecked(Command::SetUnchangedTtl { ino: folder, ttl_ns: 1 }).unwrap();
+    let (from, to, mode) = (location((Ino::ROOT, "d")), location((folder, "d")), RenameMode::NoReplace);
+    within(LINEAR, || fs.run_unchecked(Command::Rename { from, to, mode, moved: None, replaced: None })).unwrap();
+    within(LINEAR, || fs.run_unchecked(Command::Write { ino: file, offset: 0, length: 1 })).unwrap();
+    fs.now += SECOND;
     let (expiry, stamp) = (Request::sessionless(fs.due(ClusterTime(fs.now)).remove(0)), fs.stamp());
     within(LINEAR, || fs.state.apply(stamp, &expiry, 0)).unwrap();
-    assert_eq!(fs.state.derived.total(top).bytes, 0);
+    assert_eq!((fs.state.derived.total(top).bytes, fs.stat(file).nlink), (0, 1));
     fs.state.check().unwrap();
 }
 

@@ -59,8 +59,7 @@ fn is_preserved(query: &Query) -> bool {
 fn expected(copy: &State, query: &Query, number: u32) -> Result<Answer, Refusal> {
     let is_shown = |ino| {
         let has = |name: &'static str| copy.answer(&Query::Xattr { ino, name: name.into() }).is_ok();
-        let is_passing = has("user.keelfs.ttl") || has("user.keelfs.ephemeral");
-        copy.path_to(ino).is_some() && (!is_passing || copy.entries_of(ino).next().is_some())
+        copy.path_to(ino).is_some() && (!has("user.keelfs.ephemeral") || copy.entries_of(ino).next().is_some())
     };
     let mut answer = if is_shown(query.inode().unwrap()) { copy.answer(query)? } else { Err(Refusal::NoSuchInode)? };
     match &mut answer {
@@ -104,6 +103,29 @@ proptest! {
             let bodies: BTreeSet<_> = extents.map(|(_, extent)| extent.index).collect();
             prop_assert!(fs.state.live_bodies(LogIndex(0)).eq(bodies.clone()));
             prop_assert!((0..=fs.index).map(LogIndex).filter(|index| fs.state.refers_to(*index)).eq(bodies));
+        }
+    }
+}
+
+/// Holds [S1].
+#[test]
+fn a_snapshot_from_before_format_19_goes_on_omitting_expiring_files() {
+    let mut fs = TestFs::with_oldest_format();
+    fs.propose(Command::Node(NodeCommand::Raise { format: 18 })).unwrap();
+    let ino = fs.file("upload");
+    fs.run(Command::SetExpiry { ino, expiry: ExpiryChange::After { ns: 900 * SECOND } }).unwrap();
+    fs.schedule(2);
+    fs.scheduled("old");
+    fs.propose(Command::Node(NodeCommand::Raise { format: 19 })).unwrap();
+    fs.scheduled("new");
+    fs.scheduled("unchanged");
+    assert_eq!(fs.snapshots(), "old new");
+
+    for state in [fs.state.clone(), reimport(&fs.state)] {
+        for (record, omits) in state.snapshots.records().zip([true, false]) {
+            let root = Ino::ROOT.in_snapshot(record.number);
+            assert_eq!(state.answer(&Query::OmitsExpiring { ino: root }), Ok(Answer::Flag(omits)));
+            assert_eq!(state.answer(&Query::Lookup { parent: root, name: name("upload") }).is_err(), omits);
         }
     }
 }

@@ -55,29 +55,37 @@ fn each_form_needs_its_format() {
 
 /// Holds [E3].
 #[test]
-fn old_entries_replay_without_the_rules_for_new_names() {
-    for (format, has_rules) in [(17, false), (18, true)] {
+fn old_entries_replay_by_the_rules_of_their_format() {
+    let (copy, links) = (Err(Refusal::MUST_COPY), Err(Refusal::TooManyLinks));
+    let table = [
+        (17, [Ok(()), Ok(()), Ok(()), Ok(())], [false, false, false, false]),
+        (18, [copy.clone(), copy.clone(), copy.clone(), Ok(())], [true, false, false, true]),
+        (19, [Ok(()), copy, Ok(()), links], [true, true, true, true]),
+    ];
+    for (format, expected_outcomes, expected_expiries) in table {
         let mut fs = TestFs::with_oldest_format();
         fs.propose(Command::Node(NodeCommand::Raise { format })).unwrap();
         let [folder, full] = ["tmp", "full"].map(|at| fs.directory(at));
-        let [moved, linked, own] = ["moved", "linked", "own"].map(|at| fs.file(at));
-        fs.make_in(full, "file", NewNode::File);
+        let [moved, linked, own, saved] = ["moved", "linked", "own", "saved"].map(|at| fs.file(at));
+        let below = fs.make_in(full, "file", NewNode::File);
+        let expiry = ExpiryChange::After { ns: SECOND };
         fs.run(Command::SetInsideTtl { ino: folder, ttl_ns: SECOND }).unwrap();
-        fs.run(Command::SetExpiry { ino: own, expiry: ExpiryChange::After { ns: SECOND } }).unwrap();
+        fs.run(Command::SetExpiry { ino: own, expiry }).unwrap();
+        fs.run(Command::Link { ino: saved, parent: Ino::ROOT, name: name("backup") }).unwrap();
 
         fs.rename((Ino::ROOT, "moved"), (folder, "moved"), RenameMode::Replace).unwrap();
-        assert_eq!(expires(&fs, moved), has_rules);
         let outcomes = [
             fs.run(Command::Link { ino: linked, parent: folder, name: name("linked") }).map(drop),
             fs.run(Command::Link { ino: own, parent: full, name: name("own") }).map(drop),
             fs.rename((Ino::ROOT, "full"), (folder, "full"), RenameMode::Replace),
+            fs.run(Command::SetExpiry { ino: saved, expiry }).map(drop),
         ];
-        assert_eq!(outcomes.map(|outcome| outcome == Err(Refusal::MUST_COPY)), [has_rules; 3]);
+        assert_eq!(outcomes, expected_outcomes, "format {format}");
 
         let write = Step::Write { at: location((Ino::ROOT, "own")), pieces: Vec::new(), mode: 0, is_ephemeral: false };
         let transaction = Transaction { checks: Vec::new(), steps: vec![write], spares: Vec::new() };
         fs.run(Command::Transaction(Box::new(transaction))).unwrap();
-        assert_eq!(expires(&fs, own), has_rules);
+        assert_eq!([moved, linked, below, own].map(|ino| expires(&fs, ino)), expected_expiries, "format {format}");
     }
 }
 
@@ -113,16 +121,20 @@ fn a_restored_file_expires_only_if_it_is_restored_into_a_folder() {
 
 /// Holds [B3].
 #[test]
-fn an_incremental_backup_learns_of_each_deadline_that_has_ended() {
+fn an_incremental_backup_learns_of_each_deadline_that_has_begun_or_ended() {
     let (mut fs, folder) = with_folder();
     let [leaving, staying] = ["leaving", "staying"].map(|at| fs.make_in(folder, at, NewNode::Directory));
     let file = fs.make_in(leaving, "file", NewNode::File);
     fs.run(Command::Link { ino: file, parent: staying, name: name("link") }).unwrap();
     let has_just_moved = |fs: &TestFs, ino| fs.state.details(ino).unwrap().moved == fs.state.applied();
     fs.rename((folder, "leaving"), (Ino::ROOT, "left"), RenameMode::Replace).unwrap();
+    assert!(expires(&fs, file) && !expires(&fs, leaving) && has_just_moved(&fs, leaving));
+    fs.rename((folder, "staying"), (Ino::ROOT, "away"), RenameMode::Replace).unwrap();
     assert!(!expires(&fs, file) && has_just_moved(&fs, leaving) && has_just_moved(&fs, staying));
+    fs.rename((Ino::ROOT, "away"), (folder, "staying"), RenameMode::Replace).unwrap();
+    assert!(expires(&fs, file) && has_just_moved(&fs, leaving) && has_just_moved(&fs, staying));
     fs.run(Command::SetDefaultTtl { ino: folder, ttl_ns: None }).unwrap();
-    assert!(!expires(&fs, staying) && has_just_moved(&fs, folder));
+    assert!(!expires(&fs, staying) && has_just_moved(&fs, folder) && has_just_moved(&fs, leaving));
 }
 
 #[test]

@@ -102,6 +102,15 @@ pub fn is_administrator(tid: u32, credentials: Credentials) -> bool {
     }
 }
 
+/// Whether the caller may remove every file. Root may, even in an ordinary container, but not in a user namespace.
+pub fn may_remove_anything(tid: u32, credentials: Credentials) -> bool {
+    let needed = CAP_DAC_OVERRIDE | CAP_FOWNER;
+    match ThreadRights::read_if_own(tid, credentials) {
+        Some(thread) => thread.capabilities & needed == needed && is_in_our_namespace(tid),
+        None => credentials.uid == 0,
+    }
+}
+
 fn caller_has(
     tid: u32,
     capability: u64,

@@ -47,9 +47,11 @@ pub fn entry(since: &Since, new: &Start) -> ExitResult<u64> {
                     "that is of a stopped node, whose last changes may differ; make a complete backup first".into(),
                 );
             }
-            // A snapshot leaves out the files that expire. Unless they have changed, they would be in neither archive.
-            Ok(old) if old.of_snapshot && !new.of_snapshot => {
-                return refused("that is of a snapshot, and lacks the expiring files; use --snapshot here too".into());
+            // Unless the files that expire have changed, they would be in neither archive.
+            Ok(old) if old.lacks_expiring() && !new.lacks_expiring() => {
+                return refused(
+                    "that is of a snapshot from before 0.13.0, and lacks the expiring files; make a complete backup first".into(),
+                );
             }
             Ok(old) if (old.cluster, &old.path) == (new.cluster, path) => old.entry,
             Ok(old) => {

@@ -42,8 +42,21 @@ impl BackupJob<'_> {
         let schedules = if whole_path == "/" { source.schedules().await } else { Ok(Vec::new()) };
         let schedules = schedules.map_err(|failure| ExitError::call("back up", self.path, &failure))?;
         let of_snapshot = self.snapshot.is_some();
+        let omits_expiring = if of_snapshot { source.omits_expiring().await } else { Ok(false) };
+        let omits_expiring = omits_expiring.map_err(|failure| ExitError::call("back up", self.path, &failure))?;
+        let snapshot_has_expiring = of_snapshot && !omits_expiring;
         let of_disk = matches!(source, Source::Disk { .. });
-        Ok(Start { format: FORMAT, cluster, path: whole_path, entry, since: None, of_snapshot, of_disk, schedules })
+        Ok(Start {
+            format: FORMAT,
+            cluster,
+            path: whole_path,
+            entry,
+            since: None,
+            of_snapshot,
+            snapshot_has_expiring,
+            of_disk,
+            schedules,
+        })
     }
 
     /// The caller must then give the archive its final name, with [`ArchiveTarget::keep`].

@@ -248,6 +248,7 @@ impl Update {
                 | libc::EROFS
                 | libc::ENOSPC
                 | libc::EDQUOT
+                | libc::EMLINK
                 | libc::EOPNOTSUPP
                 | libc::ETXTBSY,
             ) => AttemptError::Unchanged(why),
@@ -281,6 +282,9 @@ impl Update {
                 "the mount reaches no majority, or its certificate is read-only; see `keelfs status`".into(),
             ),
             Some(libc::ETXTBSY) => (Exit::Failed, "it is a running program; add --rename".into()),
+            Some(libc::EMLINK) => {
+                (Exit::Failed, "it has several hard links, and an expiry would delete all of them".into())
+            }
             Some(libc::EPERM) => (
                 Exit::Failed,
                 "it is not permitted, as with the mount option ro_attributes, or with --ttl for a file that you may not \

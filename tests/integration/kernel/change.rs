@@ -169,8 +169,11 @@ impl Change {
             Kind::Invisible if is_oracle => drop(open()?),
             Kind::Invisible => {
                 open()?.lock()?;
-                set(&f, "user.keelfs.ttl", b"1d")?;
-                set(&f, "user.keelfs.ephemeral", b"session")?;
+                // A file with several names gets no expiry.
+                if fs::metadata(&f)?.nlink() == 1 {
+                    set(&f, "user.keelfs.ttl", b"1d")?;
+                    set(&f, "user.keelfs.ephemeral", b"session")?;
+                }
                 set(&d, "user.keelfs.default-ttl", b"1d own")?;
                 // A file with its own expiry could not be linked into another directory, as the oracle's file can.
                 calls::removexattr(&f, "user.keelfs.ttl")?;
@@ -199,16 +202,19 @@ impl Change {
                 let path = format!("/proc/self/fd/{}", file.as_raw_fd());
                 calls::linkat(CWD, path, CWD, d.join("named"), AtFlags::SYMLINK_FOLLOW)?;
             }
-            Kind::Expire if is_oracle => {
+            Kind::Expire => {
+                // A file with several names gets no expiry.
                 let ino = fs::metadata(&f)?.ino();
-                let names = [f, g, other, d.join("h")].into_iter();
-                names
+                let further_names = [g, other, d.join("h")].into_iter();
+                further_names
                     .filter(|name| fs::metadata(name).is_ok_and(|found| found.ino() == ino))
                     .try_for_each(fs::remove_file)?;
-            }
-            Kind::Expire => {
-                set(&f, "user.keelfs.ttl", b"1s")?;
-                wait_for("an expiry", || (!f.exists()).then_some(()));
+                if is_oracle {
+                    fs::remove_file(&f)?;
+                } else {
+                    set(&f, "user.keelfs.ttl", b"1s")?;
+                    wait_for("an expiry", || (!f.exists()).then_some(()));
+                }
             }
             Kind::RemoveFullDirectory => fs::remove_dir(&d)?,
             Kind::CreateExisting => drop(File::create_new(&f)?),

@@ -27,7 +27,17 @@ fn series(kinds: &str) -> (TempDir, Series) {
 
 fn start(entry: u64, since: Option<u64>) -> Start {
     let (path, of_snapshot, of_disk, schedules) = ("/".into(), false, false, Vec::new());
-    Start { format: FORMAT, cluster: CLUSTER, path, entry, since, of_snapshot, of_disk, schedules }
+    Start {
+        format: FORMAT,
+        cluster: CLUSTER,
+        path,
+        entry,
+        since,
+        of_snapshot,
+        snapshot_has_expiring: false,
+        of_disk,
+        schedules,
+    }
 }
 
 fn append(series: &mut Series, time: SystemTime, start: &Start) -> PathBuf {

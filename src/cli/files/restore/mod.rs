@@ -50,10 +50,14 @@ async fn run(
     let replaces_files = !plan.old_names.is_empty();
     let was_saved_here =
         first_start.as_ref().is_some_and(|start| guard::saved_path(start, args) == remote.whole_path(path));
-    let is_of_snapshot = last_start.as_ref().is_some_and(|start| start.of_snapshot);
-    if was_saved_here && is_of_snapshot && !args.delete_expiring {
-        check_archive_of_snapshot(tree, path, "--delete-expiring").await?;
+    if let Some(start) = &last_start
+        && was_saved_here
+        && start.of_snapshot
+        && !args.delete_expiring
+    {
+        check_archive_of_snapshot(tree, path, start, "--delete-expiring").await?;
     }
+    plan.inherits_expiry = !was_saved_here && !args.no_expiry;
     if args.replace {
         plan.tolerated = report::check_users(tree, path, args.force, args.dry_run).await?;
     }

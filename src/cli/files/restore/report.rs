@@ -10,7 +10,7 @@ use crate::cli::files::stat::kind;
 use crate::cli::output;
 use keelfs_base::text::printable;
 use keelfs_base::timing::KEEP_ALIVE_INTERVAL;
-use keelfs_client::restore::{Databases, Effect, EffectKind, Tolerated, signs_of_use};
+use keelfs_client::restore::{Databases, Effect, EffectKind, Tolerated, expired_warning, signs_of_use};
 use keelfs_client::{Client, TreePath};
 use keelfs_fs::{DeletedFilesFilter, Ino};
 use keelfs_machine::console::{self, warn};
@@ -50,11 +50,8 @@ pub fn summary(effects: &[Effect]) -> String {
 }
 
 pub fn warn_of_expired(files: usize) {
-    if files > 0 {
-        warn(&format!(
-            "files that have expired since the backup: {files}. The cluster deletes them again, unless they leave their \
-             folder for temporary files; to keep them, restore with --no-expiry"
-        ));
+    if let Some(warning) = expired_warning(files, "backup", "--no-expiry") {
+        warn(&warning);
     }
 }
 

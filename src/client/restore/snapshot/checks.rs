@@ -106,7 +106,7 @@ pub(super) async fn check_journals(
     )))
 }
 
-fn taken(why: &str, OptionNames { to, missing, replace }: &OptionNames) -> Error {
+fn taken(why: &str, OptionNames { to, missing, replace, .. }: &OptionNames) -> Error {
     Error::new(
         ErrorKind::AlreadyExists,
         format!("{why}; name a new path with {to}, keep what is there with {missing}, or delete it with {replace}"),

@@ -8,8 +8,12 @@ use crate::{Error, Existing, OptionNames, RestoreOptions, Result, Snapshot, Tree
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-const METHODS: OptionNames =
-    OptionNames { to: "RestoreOptions::to", missing: "RestoreOptions::missing", replace: "RestoreOptions::replace" };
+const METHODS: OptionNames = OptionNames {
+    to: "RestoreOptions::to",
+    missing: "RestoreOptions::missing",
+    replace: "RestoreOptions::replace",
+    no_expiry: "RestoreOptions::no_expiry",
+};
 
 struct Unattended;
 
@@ -38,7 +42,7 @@ impl Snapshot {
         let to = parse_path(options.to.as_deref().unwrap_or(path.as_ref()))?;
         let existing = Existing::of(options.replace, options.missing);
         // Boxing the steps keeps the future of this method small.
-        let restore = Box::pin(self.prepare_restore(&from, &to, existing, &METHODS)).await?;
+        let restore = Box::pin(self.prepare_restore(&from, &to, existing, options.no_expiry, &METHODS)).await?;
         if !options.delete_expiring {
             Box::pin(restore.check_omitted("RestoreOptions::delete_expiring")).await?;
         }

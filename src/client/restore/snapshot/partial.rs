@@ -27,7 +27,8 @@ impl Restore {
     }
 
     pub(super) async fn make_forecast(&self) -> Result<Forecast> {
-        let Some(found) = self.found.filter(|_| self.existing == Existing::Replace) else {
+        // An unchanged file may have an expiry, which only its copy would lack.
+        let Some(found) = self.found.filter(|_| self.existing == Existing::Replace && !self.no_expiry) else {
             return Ok(Forecast::default());
         };
         if self.plan.is_none() {

@@ -18,6 +18,7 @@ impl Snapshot {
         from: &TreePath,
         to: &TreePath,
         existing: Existing,
+        no_expiry: bool,
         options: &OptionNames,
     ) -> Result<Restore> {
         let failed = |error: Error| error.during("restore", to);
@@ -63,6 +64,9 @@ impl Snapshot {
             rollback_to: is_rollback.then(|| self.entry.clone()),
             found,
             existing,
+            no_expiry,
+            no_expiry_option: options.no_expiry,
+            inherits_expiry: !is_same_directory && !no_expiry,
             names,
             replaced,
             plan,

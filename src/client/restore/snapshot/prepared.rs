@@ -24,6 +24,11 @@ pub struct Restore {
     /// What is at the target now.
     pub(super) found: Option<Attributes>,
     pub(super) existing: Existing,
+    /// The copies get no expiry. The name of that option is for advice.
+    pub(super) no_expiry: bool,
+    pub(super) no_expiry_option: &'static str,
+    /// See [`Plan::inherits_expiry`].
+    pub(super) inherits_expiry: bool,
     /// All names at and below the source.
     pub(super) names: PathMap<Attributes>,
     /// All names at and below the target. Empty if only the missing names are restored.
@@ -41,7 +46,7 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Fail if a rollback would delete files only because snapshots omit them. `option` is the name of the option that
+    /// Fail if a rollback would delete files only because the snapshot omits them. `option` is the name of the option that
     /// skips this check.
     pub async fn check_omitted(&self, option: &str) -> Result {
         let Some(snapshot) = &self.rollback_to else { return Ok(()) };

@@ -8,7 +8,7 @@ use super::prepared::Restore;
 use crate::restore::databases::Databases;
 use crate::restore::effects::PathMap;
 use crate::restore::staging::{Observer, Plan, Staging};
-use crate::restore::steps::StepSender;
+use crate::restore::steps::{StepSender, drop_expiry, expired_warning, expiry, has_passed};
 use crate::restore::tasks::in_task;
 use crate::restore::tasks::{Failed, shortened};
 use crate::restore::upload::{SavedAttributes, Top, Upload};
@@ -37,9 +37,10 @@ impl Restore {
             _ if count == 0 => Ok(()),
             Some(mut plan) => {
                 plan.tolerated = tolerated;
+                plan.inherits_expiry = self.inherits_expiry;
                 self.restore_directory(plan, observer, progress).await
             }
-            None => self.restore_file().await.map_err(|error| error.during("restore", &self.to)),
+            None => self.restore_file::<O>().await.map_err(|error| error.during("restore", &self.to)),
         };
         let Err(error) = restored else { return Ok(count) };
 
@@ -91,22 +92,34 @@ impl Restore {
         Err(Error::other(why).during("restore", &self.to))
     }
 
-    async fn build_and_publish(
+    async fn build_and_publish<O: Observer>(
         &self,
         staging: &Staging,
         names: &PathMap<Attributes>,
-        observer: &mut impl Observer,
+        observer: &mut O,
         progress: impl FnMut(u64),
     ) -> Result {
         // The early check of the limits assumes that the uploaded tree replaces the content of the target. That does
         // not hold if missing names are added to an existing target.
         let checks_limits = self.missing.is_none() || self.found.is_none();
         let upload = staging.upload(checks_limits);
-        let load = async { self.load(names, upload, progress).await.map_err(|error| error.in_archive(&self.origin)) };
-        Box::pin(staging.complete(load, observer)).await.map(drop)
+        let mut expired = 0;
+        let load = async {
+            self.load(names, upload, progress, &mut expired).await.map_err(|error| error.in_archive(&self.origin))
+        };
+        Box::pin(staging.complete(load, observer)).await?;
+        self.warn_of_expired::<O>(expired);
+        Ok(())
     }
 
-    /// Create these names below the hidden directory. Returns the number of all restored names.
+    fn warn_of_expired<O: Observer>(&self, files: usize) {
+        if let Some(warning) = expired_warning(files, "snapshot", self.no_expiry_option) {
+            O::warn(&warning);
+        }
+    }
+
+    /// Create these names below the hidden directory. Returns the number of all restored names. `expired` gets the
+    /// number of files that have expired since the snapshot.
     ///
     /// If only the missing name `a/b` is restored, the upload creates `a` too, with default attributes. That does no
     /// harm, because the live directory `a` keeps its own attributes when `b` is added to it.
@@ -115,10 +128,12 @@ impl Restore {
         names: &PathMap<Attributes>,
         mut upload: Upload,
         mut progress: impl FnMut(u64),
+        expired: &mut usize,
     ) -> Result<(u64, Top), Failed> {
         let sources: Vec<Attributes> = names.values().copied().collect();
         let client = self.live.clone();
-        let reads = stream::iter(sources).map(move |source| in_task(describe(client.clone(), source)));
+        let no_expiry = self.no_expiry;
+        let reads = stream::iter(sources).map(move |source| in_task(describe(client.clone(), source, no_expiry)));
         let mut descriptions = reads.buffered(INODES_AHEAD);
 
         let mut first_names = HashMap::<Ino, &[u8]>::new();
@@ -138,6 +153,7 @@ impl Restore {
             progress(done);
         }
         upload.end_archive().await?;
+        *expired = upload.expired_files();
         Ok((self.count(), upload.finish().await?))
     }
 
@@ -147,7 +163,7 @@ impl Restore {
     }
 
     /// Restore anything but a directory.
-    async fn restore_file(&self) -> Result {
+    async fn restore_file<O: Observer>(&self) -> Result {
         if self.found.is_some_and(|found| self.kept().contains(&found.ino)) {
             return Ok(());
         }
@@ -158,37 +174,49 @@ impl Restore {
         let hidden = Location { parent: directory, name: name.clone() };
 
         let build_and_rename = async {
-            let inner = self.build_file(&steps, hidden.clone()).await?;
+            let (inner, expiry) = self.build_file(&steps, hidden.clone()).await?;
+            if self.inherits_expiry {
+                steps.inherit_expiry(inner).await?;
+            }
             let step = if self.existing == Existing::Replace {
                 RestoreStep::Replace { directory, name, inner, to }
             } else {
                 RestoreStep::Rename { directory, name, inner, to }
             };
-            steps.submit(Command::Restore(step)).await
+            steps.submit(Command::Restore(step)).await?;
+            Ok((inner, expiry))
         };
-        let Err(failure) = build_and_rename.await else { return Ok(()) };
-        // If the removal fails too, the first error matters more.
-        let _ = steps.unlink(hidden).await;
-        Err(failure.into())
+        let built: Result<_, Failure> = build_and_rename.await;
+        if built.is_err() {
+            // If the removal fails too, the first error matters more.
+            let _ = steps.unlink(hidden).await;
+        }
+
+        // A deadline that has passed would have removed the hidden file before its rename.
+        let (ino, Some(expiry)) = built? else { return Ok(()) };
+        let set = steps.submit(Command::SetExpiry { ino, expiry }).await;
+        set.map_err(|failure| Error::from(failure).and("the file is restored, but not its expiry"))?;
+        self.warn_of_expired::<O>(has_passed(Some(expiry)).into());
+        Ok(())
     }
 
-    /// Create the copy, or the missing hard link.
-    async fn build_file(&self, steps: &StepSender, hidden: Location) -> Result<Ino, Failure> {
+    /// Create the copy, or the missing hard link. Also returns the deadline that the copy still needs.
+    async fn build_file(&self, steps: &StepSender, hidden: Location) -> Result<(Ino, Option<ExpiryChange>), Failure> {
         if let Some(ino) = self.live_link(&self.source) {
             steps.link(ino, hidden).await?;
-            return Ok(ino);
+            return Ok((ino, None));
         }
-        let (node, metadata) = describe(self.live.clone(), self.source).await?;
+        let (node, metadata) = describe(self.live.clone(), self.source, self.no_expiry).await?;
         let made = steps.make(hidden, node, AttributeChanges::default(), Bytes::new()).await?;
         steps.disinherit(&made).await?;
         steps.share(&self.source, made.ino).await?;
         metadata.apply(steps, made.ino).await?;
-        Ok(made.ino)
+        Ok((made.ino, expiry(&metadata.xattrs)?.filter(|expiry| expiry.sets_deadline())))
     }
 }
 
 /// What a copy of an inode needs, beside its data.
-async fn describe(client: Client, source: Attributes) -> Result<(NewNode, SavedAttributes), Failure> {
+async fn describe(client: Client, source: Attributes, no_expiry: bool) -> Result<(NewNode, SavedAttributes), Failure> {
     let Attributes { ino, kind, mode, uid, gid, rdev, size, atime, mtime, .. } = source;
     let node = match kind {
         FileKind::File => NewNode::File,
@@ -207,5 +235,9 @@ async fn describe(client: Client, source: Attributes) -> Result<(NewNode, SavedA
         atime: Some(TimeChange::To(atime)),
         mtime: Some(TimeChange::To(mtime)),
     };
-    Ok((node, SavedAttributes { changes, xattrs: client.ask(ask::details(ino)).await?.xattrs }))
+    let mut xattrs = client.ask(ask::details(ino)).await?.xattrs;
+    if no_expiry {
+        drop_expiry(&mut xattrs);
+    }
+    Ok((node, SavedAttributes { changes, xattrs }))
 }

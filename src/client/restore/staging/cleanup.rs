@@ -19,9 +19,11 @@ impl Staging {
     /// After the tree is published: delete what it has replaced, unless `interrupted` comes first. Then give the target
     /// the time and the expiry in `top`.
     pub(super) async fn finish_target(&self, top: &Top, interrupted: impl Future<Output = ()>) {
+        // The folder's expiry takes the place of a saved "never".
+        let saved_expiry = top.expiry.filter(|expiry| expiry.sets_deadline() || !self.plan.inherits_expiry);
         let Placement::Exchange { old, quota: target_quota } = &self.plan.placement else {
             // After a rename, the hidden directory is the target, and lacks only its expiry.
-            return self.set_expiry(self.ino(), top.expiry).await;
+            return self.set_expiry(self.ino(), saved_expiry).await;
         };
         if self.only_adds() {
             // The target keeps all its attributes.
@@ -40,8 +42,9 @@ impl Staging {
         let target = self.plan.parent.ino;
         if target != Ino::ROOT {
             // If a backup has no expiry for its directory, the target loses its own.
-            let default = self.plan.is_backup.then_some(ExpiryChange::Clear);
-            self.set_expiry(target, top.expiry.or(default)).await;
+            let is_temporary = matches!(steps::expiry(&old.xattrs), Ok(Some(ExpiryChange::InsideAt { .. })));
+            let loses_expiry = self.plan.is_backup && !(is_temporary && self.plan.inherits_expiry);
+            self.set_expiry(target, saved_expiry.or(loses_expiry.then_some(ExpiryChange::Clear))).await;
         }
     }
 

@@ -23,6 +23,9 @@ pub struct Plan {
     /// saved directory, which replace those of the target. The archive of another program usually records neither.
     pub(super) is_backup: bool,
     pub tolerated: Tolerated,
+    /// Whether a folder for temporary files gives its expiry to the restored files that have none. Not so at the path
+    /// at which they were saved, where they were permanent.
+    pub inherits_expiry: bool,
     /// Set if the restored tree is a partial copy of this directory in a snapshot.
     pub(in crate::restore) partial_copy_of: Option<Ino>,
     /// The live inodes that the partial copy leaves as they are.
@@ -89,6 +92,7 @@ impl Plan {
             space: None,
             is_backup,
             tolerated: Tolerated::Nobody,
+            inherits_expiry: false,
             partial_copy_of: None,
             kept: HashSet::new(),
         })
@@ -110,6 +114,7 @@ impl Plan {
             space: None,
             is_backup,
             tolerated: Tolerated::Nobody,
+            inherits_expiry: false,
             partial_copy_of: None,
             kept: HashSet::new(),
         })

@@ -65,7 +65,7 @@ impl Upload {
         let expiry = steps::expiry(xattrs).map_err(invalid(b""))?;
         xattrs
             .retain(|(name, _)| !steps::is_virtual(name, Virtual::Quota) && !steps::is_virtual(name, Virtual::Expires));
-        Ok(Top { quota, expiry, mtime: changes.mtime })
+        Ok(Top { quota, expiry, mtime: changes.mtime, is_folder: steps::is_folder(xattrs) })
     }
 
     /// Start a task for each directory, which sets its attributes. Returns the deadlines of all inodes that remain.

@@ -46,10 +46,8 @@ impl Upload {
         let steps = self.steps.clone();
         let task = async move {
             let at = new_name.make_free(&steps).await?;
-            let made = match expiry {
-                Some(_) => steps.make_expiring(at, node, metadata.changes, data).await?,
-                None => steps.make(at, node, metadata.changes, data).await?.ino,
-            };
+            let made = steps.make(at, node, metadata.changes, data).await?.ino;
+            steps.prepare_expiry(made, expiry).await?;
             let _ = ino.set(made);
             steps.set_xattrs(made, &metadata.xattrs).await
         };
@@ -83,8 +81,7 @@ impl Upload {
 
     /// Add a copy of the inode `source` of a snapshot.
     ///
-    /// Unlike a write, sharing keeps the modification time, so the copy can get its times at its creation. Snapshots
-    /// leave out the files that expire, so a copy needs no deadline.
+    /// Unlike a write, sharing keeps the modification time, so the copy can get its times at its creation.
     pub async fn share(
         &mut self,
         path: Vec<u8>,
@@ -97,8 +94,9 @@ impl Upload {
             self.directories[directory].metadata = metadata;
             return Ok(());
         }
+        let expiry = steps::expiry(&metadata.xattrs).map_err(invalid(&path))?;
         let ino = Created::default();
-        let file = self.push_file(ino.clone(), source.allocated, None);
+        let file = self.push_file(ino.clone(), source.allocated, expiry);
         let new_name = self.name_file(&path, file).await?;
 
         let task_bytes = metadata.xattr_bytes();
@@ -106,6 +104,7 @@ impl Upload {
         let task = async move {
             let at = new_name.make_free(&steps).await?;
             let made = steps.make(at, node, metadata.changes, Bytes::new()).await?.ino;
+            steps.prepare_expiry(made, expiry).await?;
             let _ = ino.set(made);
             steps.share(&source, made).await?;
             steps.set_xattrs(made, &metadata.xattrs).await

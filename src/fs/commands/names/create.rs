@@ -55,8 +55,8 @@ impl State {
         requested: RequestedMode,
     ) -> Ino {
         let ino = self.create_inode(entry, parent, directory, kind, requested);
-        self.inherit_folder_deadline(entry, parent, ino);
         self.add_name(entry, parent, name, ino);
+        self.place(entry, ino, parent);
         self.record_event_at(EventKind::Create, parent, name, ino);
         ino
     }
@@ -122,8 +122,8 @@ pub(crate) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode:
     }
 }
 
-/// The deadline from a `default-ttl` such as `1h own`. The other forms apply at any depth, so
-/// [`State::inherit_folder_deadline`] applies them afterwards.
+/// The deadline from a `default-ttl` such as `1h own`. The other forms apply at any depth, so [`State::place`]
+/// applies them afterwards.
 fn inherited_deadline(entry: &Entry, directory: &Inode) -> ExpirySetting<ClusterTime> {
     match directory.default_ttl_ns() {
         ExpirySetting::Plain(ns) => ExpirySetting::Plain(entry.deadline_after(ns)),

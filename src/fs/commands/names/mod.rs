@@ -66,11 +66,16 @@ impl State {
     pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, parent: Ino, name: &Name) -> Outcome {
         self.remove_keepers(ino);
         // The next two calls must see whether the file had a name so far, so they come before `add_name`.
-        self.inherit_or_end_folder_deadline(entry, ino, parent);
+        if !self.rules().expires_names() {
+            self.settle_link_before_format_19(entry, ino, parent);
+        }
         self.begin_draft(entry, ino, name);
 
         self.add_name(entry, parent, name, ino);
         self.update_metadata(entry, ino, |inode| inode.nlink = inode.nlink.saturating_add(1));
+        if self.rules().expires_names() {
+            self.place(entry, ino, parent);
+        }
         self.record_event_at(EventKind::Create, parent, name, ino);
         self.attributes_reply(ino)
     }
@@ -128,8 +133,9 @@ impl State {
         self.update_metadata(entry, ino, |inode| {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         });
-        // Without a name, the inode has left any folder for temporary files.
-        if self.linked_inode(ino).is_err() {
+        // Before format 19, all names of a temporary file were in its folder.
+        let may_have_left_folders = self.rules().expires_names() || self.linked_inode(ino).is_err();
+        if may_have_left_folders && !self.keeps_deadline_for_other_name(ino) {
             self.end_folder_deadline(ino);
         }
         self.orphan_if_unlinked(parent, ino);
@@ -137,18 +143,26 @@ impl State {
 
     pub(crate) fn remove_all_names(&mut self, entry: &Entry, ino: Ino) {
         let links: Vec<_> = self.links_of(ino).collect();
-        self.record_removals(&links, ino);
+        self.remove_names(entry, ino, &links);
+    }
 
-        // To save one walk to the root for each name, the totals are updated for all names at once.
+    pub(crate) fn remove_names(&mut self, entry: &Entry, ino: Ino, links: &[(Ino, Name)]) {
+        self.record_removals(links, ino);
+
+        // To save one walk to the root for each name, all names leave the totals at once, and those that stay return.
+        let weight = self.weight(ino);
         if self.has_quotas() {
-            self.derived.recount_names(&self.derived.directories_above(ino), self.weight(ino), Total::ZERO);
+            self.derived.recount_names(&self.derived.directories_above(ino), weight, Total::ZERO);
         }
         self.without_totals(|state| {
-            for (parent, name) in &links {
+            for (parent, name) in links {
                 state.remove_name(entry, *parent, name);
             }
         });
-        for (parent, _) in &links {
+        if self.has_quotas() {
+            self.derived.recount_names(&self.derived.directories_above(ino), Total::ZERO, weight);
+        }
+        for (parent, _) in links {
             self.drop_link(entry, *parent, ino);
         }
     }

@@ -1,7 +1,6 @@
 //! The reasons to refuse a rename. Nothing here changes the state.
 
 use super::request::Move;
-use crate::commands::new_names::Arrival;
 use crate::state::State;
 use crate::state::inode::Inode;
 use crate::{Ino, LogIndex, Refusal, RenameMode};
@@ -28,22 +27,6 @@ impl State {
         } else {
             Ok(())
         }
-    }
-
-    /// Check the new names against the rules of expiry. Returns the inodes that must get the deadline of a folder.
-    pub(super) fn check_arrivals(&self, mode: RenameMode, rename: Move) -> Result<Vec<Arrival>, Refusal> {
-        let Move { from, to, moved, replaced } = rename;
-        let forth = Arrival { ino: moved, from: from.parent, to: to.parent, displaced: replaced };
-        let exchanged = replaced.filter(|_| mode == RenameMode::Exchange);
-        let back = exchanged.map(|ino| Arrival { ino, from: to.parent, to: from.parent, displaced: Some(moved) });
-
-        let mut entering_folders = Vec::new();
-        for arrival in [forth].into_iter().chain(back) {
-            if self.check_arrival(arrival)? {
-                entering_folders.push(arrival);
-            }
-        }
-        Ok(entering_folders)
     }
 
     pub(crate) fn is_ancestor_or_self(&self, ancestor: Ino, directory: Ino) -> bool {

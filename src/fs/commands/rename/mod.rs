@@ -9,7 +9,6 @@ mod request;
 
 pub(crate) use request::SeenInodes;
 
-use super::new_names::Arrival;
 use crate::state::{Entry, State};
 use crate::{Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
 use checks::{check_replace_if, check_target, target_changed};
@@ -45,7 +44,10 @@ impl State {
             return Err(Refusal::NotEmpty);
         }
         check_replace_if(source, target)?;
-        let entering_folders = self.check_arrivals(mode, rename)?;
+        let arrivals = rename.arrivals(mode, source, target);
+        for arrival in &arrivals {
+            self.check_arrival(arrival)?;
+        }
         self.check_quotas_for_rename(mode, from.parent, to.parent, moved, replaced)?;
         // `end_draft` may refuse the rename, but also changes the state, so it must be the last check.
         if self.is_draft(&from.name, source) {
@@ -61,8 +63,8 @@ impl State {
             }
             _ => self.move_to_new_name(entry, rename, OldName::IsRemoved),
         }
-        for Arrival { ino, to, .. } in entering_folders {
-            self.inherit_folder_deadline(entry, to, ino);
+        for arrival in &arrivals {
+            self.settle_arrival(entry, arrival);
         }
         self.attributes_reply(moved)
     }

@@ -26,16 +26,14 @@ impl State {
     pub(super) fn move_to_new_name(&mut self, entry: &Entry, rename: Move, old_name: OldName) {
         let Move { from, to, moved, replaced } = rename;
         let deleted = replaced.filter(|ino| self.has_one_name(*ino));
-        // An editor saves a file by replacing it with a new one. That must not make a permanent file temporary.
-        let replaces_permanent = replaced.is_some_and(|ino| self.inode(ino).is_ok_and(|old| !old.expires_inside()));
-        if replaces_permanent {
-            self.end_folder_deadline(moved);
-        }
 
         match old_name {
             OldName::BecomesWhiteout { directory } => {
                 let ino = self.create_inode(entry, from.parent, directory, WHITEOUT, RequestedMode::NO_PERMISSIONS);
                 self.replace_dentry(entry, from.parent, &from.name, ino);
+                if self.rules().expires_names() {
+                    self.place(entry, ino, from.parent);
+                }
             }
             OldName::IsRemoved => self.remove_name(entry, from.parent, &from.name),
         }
@@ -46,7 +44,6 @@ impl State {
             }
             None => self.add_name(entry, to.parent, &to.name, moved),
         }
-        self.end_deadlines_if_moved_out(entry, moved, from.parent, to.parent);
         self.update_metadata(entry, moved, |inode| {
             mark_if_directory(inode, entry);
             clear_precondition(inode, entry);
@@ -72,8 +69,6 @@ impl State {
     pub(super) fn exchange(&mut self, entry: &Entry, Move { from, to, moved, .. }: Move, other: Ino) {
         self.replace_dentry(entry, to.parent, &to.name, moved);
         self.replace_dentry(entry, from.parent, &from.name, other);
-        self.end_deadlines_if_moved_out(entry, moved, from.parent, to.parent);
-        self.end_deadlines_if_moved_out(entry, other, to.parent, from.parent);
 
         let version = |ino| self.inode(ino).map(|inode| inode.version).unwrap_or_default();
         let moved_is_older = version(moved) <= version(other);

@@ -3,7 +3,9 @@
 //! A client bases decisions on the inodes that it has seen, such as whether the caller may remove them from a sticky
 //! directory. So the rename is refused if they have changed.
 
-use crate::{Ino, Location};
+use crate::commands::new_names::Arrival;
+use crate::state::inode::Inode;
+use crate::{Ino, Location, RenameMode};
 
 #[derive(Clone, Copy)]
 pub(crate) struct SeenInodes {
@@ -53,4 +55,18 @@ pub(super) struct Move<'a> {
     pub(super) moved: Ino,
     /// The inode at `to`, if any.
     pub(super) replaced: Option<Ino>,
+}
+
+impl Move<'_> {
+    /// The inodes that get a new name: the moved one, and in an exchange also the other one.
+    pub(super) fn arrivals(self, mode: RenameMode, source: &Inode, target: Option<&Inode>) -> Vec<Arrival> {
+        let from = self.from.parent;
+        let to = self.to.parent;
+        let is_exchange = mode == RenameMode::Exchange;
+        let mut arrivals = vec![Arrival { ino: self.moved, from, to, displaced: target.cloned(), is_exchange }];
+        if is_exchange && let Some(ino) = self.replaced {
+            arrivals.push(Arrival { ino, from: to, to: from, displaced: Some(source.clone()), is_exchange });
+        }
+        arrivals
+    }
 }

@@ -107,6 +107,7 @@ impl Subtree<'_> {
             | Query::EmptyBlock { .. }
             | Query::TestLock { .. }
             | Query::LockStanding { .. }
+            | Query::OmitsExpiring { .. }
             | Query::Details { .. } => self.state.answer(query),
         }
     }

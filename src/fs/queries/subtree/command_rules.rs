@@ -24,6 +24,7 @@ pub(super) fn needs_the_whole_tree(command: &Command) -> bool {
             RestoreStep::Exchange { directory, quota, .. }
             | RestoreStep::Merge { directory, quota, .. }
             | RestoreStep::MergePartial { directory, quota, .. } => *directory == Ino::ROOT && quota.is_some(),
+            RestoreStep::Inherit { ino } => *ino == Ino::ROOT,
             RestoreStep::Make { .. }
             | RestoreStep::Write { .. }
             | RestoreStep::Link { .. }
@@ -106,7 +107,9 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         Command::CopyRange { from, to, .. } => vec![from, to],
         Command::ExchangeEntries { directory, inner, .. } => vec![directory, inner],
         Command::Restore(step) => match step {
-            RestoreStep::Make { parent: ino, .. } | RestoreStep::Write { ino, .. } => vec![ino],
+            RestoreStep::Make { parent: ino, .. } | RestoreStep::Write { ino, .. } | RestoreStep::Inherit { ino } => {
+                vec![ino]
+            }
             RestoreStep::Link { ino, parent, .. } => vec![ino, parent],
             RestoreStep::Copy { from, to, .. } => vec![from, to],
             RestoreStep::MergePartial { directory, inner, source, .. } => vec![directory, inner, source],

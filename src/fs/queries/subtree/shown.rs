@@ -33,6 +33,7 @@ impl Subtree<'_> {
             | Answer::Delegations(_)
             | Answer::Losses(_)
             | Answer::Incidents(_)
+            | Answer::Flag(_)
             | Answer::Snapshots(_)
             | Answer::SnapshotSizes(_)
             | Answer::SnapshotSettings(_)

@@ -81,7 +81,7 @@ impl State {
     }
 
     fn snapshot_items(&self) -> impl Iterator<Item = Item> + '_ {
-        let Snapshots { schedules, counters, early_deletion, .. } = &self.snapshots;
+        let Snapshots { schedules, counters, early_deletion, expiring_shown_since, .. } = &self.snapshots;
         let schedules = schedules.iter().map(|(name, schedule)| (name.clone(), schedule.clone()));
         let settings = (self.format >= SNAPSHOTS_FORMAT).then(|| Item::Schedules(*counters, schedules.collect()));
         let trees = self.with_newer_trees().flat_map(|(snapshot, newer)| {
@@ -89,7 +89,8 @@ impl State {
             once(Item::Snapshot(snapshot.record.clone())).chain(differences)
         });
 
-        settings.into_iter().chain(early_deletion.map(Item::EarlyDeletion)).chain(trees)
+        let marks = [early_deletion.map(Item::EarlyDeletion), expiring_shown_since.map(Item::ExpiringShownSince)];
+        settings.into_iter().chain(marks.into_iter().flatten()).chain(trees)
     }
 
     fn header(&self) -> Header {

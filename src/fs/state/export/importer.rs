@@ -151,6 +151,7 @@ impl State {
             Item::Mounts(items) => self.outages.mounts.extend(items.into_iter()),
             Item::Witnesses(witnesses) => self.witnesses = Some(witnesses.into()),
             Item::EarlyDeletion(deletion) => self.snapshots.early_deletion = Some(deletion),
+            Item::ExpiringShownSince(index) => self.snapshots.expiring_shown_since = Some(index),
             // The token is 0 in a new state, so raising it sets it.
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {

@@ -65,6 +65,8 @@ pub enum Item {
     Witnesses(Witnesses),
     /// Since format 17.
     EarlyDeletion(EarlyDeletion),
+    /// Since format 19.
+    ExpiringShownSince(LogIndex),
 }
 
 /// The fields of `State` that are not in maps, and the hash of the whole state.

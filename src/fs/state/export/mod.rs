@@ -5,7 +5,7 @@
 //! ```text
 //! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*,
 //! NextToken?, Lifetimes*, Queues*, Delegations*, Shares*, Losses*, Corrections*, Courtesies*, Ended*, Incidents*,
-//! Mounts*, Witnesses?, Schedules?, EarlyDeletion?, (Snapshot, Older*)*, End
+//! Mounts*, Witnesses?, Schedules?, EarlyDeletion?, ExpiringShownSince?, (Snapshot, Older*)*, End
 //! ```
 //!
 //! Most kinds carry a batch of elements from one map of `State`, whose fields explain them, in the order of their keys.

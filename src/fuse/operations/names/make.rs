@@ -66,8 +66,8 @@ impl Call {
 
     /// Log the cause, because the caller gets only an error number. Many programs then make a copy.
     fn refuse_link(&self) -> Errno {
-        let message = "refused a hard link that would enter a folder for temporary files, or share the expiry of a \
-                       file with another place; copy the file instead";
+        let message =
+            "refused a hard link that would share the expiry of a file with another place; copy the file instead";
         self.mounted.warnings.warn("link", message);
         Errno::EXDEV
     }

@@ -5,11 +5,13 @@
 //! mount knows that the mode has changed, and so checks each open of the file again.
 //!
 //! * [`access`]: who may read, write or execute an inode.
+//! * [`expiry`]: who may let files expire.
 //! * [`lookup`]: when a lookup needs that check.
 //! * [`owner`]: who may change an inode's attributes.
-//! * [`removal`]: who may remove a name, or let a file expire.
+//! * [`removal`]: who may remove a name.
 
 mod access;
+mod expiry;
 mod lookup;
 mod owner;
 mod removal;

@@ -1,11 +1,11 @@
-//! Checks that the caller may remove or rename the entries of a directory, or let a file expire.
+//! Checks that the caller may remove or rename the entries of a directory.
 
 use crate::abi::errno::{CallKind, of_failure};
 use crate::callers::mounts::{self, MountPoint};
 use crate::callers::rights::{self, EXECUTE, WRITE};
 use crate::operations::call::{Call, typed};
 use fuser::Errno;
-use keelfs_fs::{Attributes, ExpiryChange, FileKind, Ino, Query, Step};
+use keelfs_fs::{Attributes, FileKind, Ino, Query, Step};
 use keelfs_proxy::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -36,89 +36,6 @@ impl Call {
         if is_restricted(&directory, &file, uid) { Err(Errno::ESTALE) } else { Ok(()) }
     }
 
-    pub async fn check_expiry_change(&self, ino: Ino, expiry: ExpiryChange) -> Result<(), Errno> {
-        match expiry {
-            ExpiryChange::Keep | ExpiryChange::Clear => Ok(()),
-            ExpiryChange::After { .. } | ExpiryChange::At { .. } | ExpiryChange::InsideAt { .. } => {
-                self.check_may_expire(ino).await
-            }
-        }
-    }
-
-    /// `EPERM` unless the caller owns the file, or may remove it. An expiry removes all names of a file, but it arrives
-    /// as an extended attribute, so the kernel has checked only that the caller may write.
-    pub async fn check_may_expire(&self, ino: Ino) -> Result<(), Errno> {
-        let file = self.ask_for_change(ask::attributes(ino)).await?;
-        // The state machine refuses a deleted file, with an error that says so.
-        if file.nlink == 0 || self.check_owner_strictly(&file).is_ok() {
-            return Ok(());
-        }
-        match Box::pin(self.check_all_names_removable(&file)).await {
-            Err(Errno::EPERM | Errno::EACCES) => {
-                let message = format!(
-                    "user {} cannot set an expiry: that needs the file's owner, or the right to remove its only name",
-                    self.credentials.uid
-                );
-                self.mounted.warnings.warn(&message, &message);
-                Err(Errno::EPERM)
-            }
-            // The file has lost its name since the first query.
-            Err(Errno::ENOENT) => Err(Errno::ESTALE),
-            checked => checked,
-        }
-    }
-
-    /// No query tells the directories of further names.
-    async fn check_all_names_removable(&self, file: &Attributes) -> Result<(), Errno> {
-        if file.kind != FileKind::Directory && file.nlink > 1 {
-            return Err(Errno::EPERM);
-        }
-        let directory = self.ask_for_change(ask::parent(file.ino)).await?;
-        self.check_access(&directory, WRITE | EXECUTE).await?;
-        self.check_sticky_file(&directory, file)
-    }
-
-    /// `EPERM` unless the caller may remove files from each directory below `top`. Otherwise the owner of a home could
-    /// make it a folder for temporary files, and so delete the backups that root writes to a directory in it.
-    pub async fn check_may_expire_below(&self, top: Ino) -> Result<(), Errno> {
-        if rights::is_administrator(self.tid, self.credentials) {
-            return Ok(());
-        }
-        // Each item is a directory, and the position after which its listing continues.
-        let mut unlisted = vec![(top, 0)];
-        while let Some((directory, after)) = unlisted.pop() {
-            let entries = match self.ask_for_change(ask::read_directory(directory, after, ask::PAGE_ENTRIES)).await {
-                Err(Errno::ENOENT | Errno::ESTALE) => continue,
-                page => page?.entries,
-            };
-            unlisted.extend(entries.last().map(|last| (directory, last.cookie)));
-            for entry in entries.iter().filter(|entry| entry.attributes.kind == FileKind::Directory) {
-                if !self.may_remove_all_in(&entry.attributes).await? {
-                    let message = format!(
-                        "user {} cannot set a default-ttl: that needs the right to remove files from each directory \
-                         below, or root",
-                        self.credentials.uid
-                    );
-                    self.mounted.warnings.warn(&message, &message);
-                    return Err(Errno::EPERM);
-                }
-                unlisted.push((entry.attributes.ino, 0));
-            }
-        }
-        Ok(())
-    }
-
-    async fn may_remove_all_in(&self, directory: &Attributes) -> Result<bool, Errno> {
-        if self.check_owner_strictly(directory).is_ok() {
-            return Ok(true);
-        }
-        match self.check_access(directory, WRITE | EXECUTE).await {
-            Ok(()) => Ok(directory.mode & libc::S_ISVTX == 0),
-            Err(Errno::EACCES) => Ok(false),
-            Err(errno) => Err(errno),
-        }
-    }
-
     /// The caller must have the rights to take the steps of the transaction with `rename(2)` and `unlink(2)`. A
     /// transaction arrives as an extended attribute, so the kernel has checked only that the caller may write.
     pub async fn check_entries_change(&self, ino: Ino, steps: &[Step]) -> Result<(), Errno> {
@@ -145,7 +62,7 @@ impl Call {
 
     /// Each file of a transaction needs this check, although the directory has passed: in a user namespace, the
     /// caller's capability covers only the inodes whose ids are mapped there.
-    fn check_sticky_file(&self, directory: &Attributes, file: &Attributes) -> Result<(), Errno> {
+    pub(super) fn check_sticky_file(&self, directory: &Attributes, file: &Attributes) -> Result<(), Errno> {
         if !is_restricted(directory, file, self.credentials.uid) {
             return Ok(());
         }

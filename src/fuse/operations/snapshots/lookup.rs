@@ -39,7 +39,7 @@ impl Call {
     }
 
     /// The user who has made this mount, if that is not root, and the kernel admits nobody else.
-    pub(super) fn private_owner(&self) -> Option<u32> {
+    pub fn private_owner(&self) -> Option<u32> {
         let user = rustix::process::geteuid();
         let is_private = !self.mounted.options.allow_other && !user.is_root();
         is_private.then(|| user.as_raw())

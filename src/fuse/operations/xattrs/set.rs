@@ -8,7 +8,7 @@ use crate::operations::call::Call;
 use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::syntax::{self, Part, StagedCas, Virtual};
-use keelfs_fs::{AclKind, Command, FileKind, Ino, Refusal};
+use keelfs_fs::{AclKind, Command, ExpiryChange, Ino, Refusal};
 use keelfs_proxy::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -38,14 +38,14 @@ impl Call {
                 let cas = StagedCas::parse(&value).map_err(refused)?;
                 self.check_xattr_change(ino, name).await?;
                 self.check_expiry_change(ino, cas.expiry).await?;
-                Box::pin(self.swap_staged(ino, cas)).await
+                Box::pin(self.swap_staged(ino, cas)).await.map_err(|errno| self.explain_expiry_error(errno))
             }
             Some(Virtual::Expires) if is_past_date(&value) => Err(refused(Refusal::Invalid)),
             _ => {
                 let (command, body) = syntax::set_attribute(ino, name.as_bytes(), &value, mode).map_err(refused)?;
                 self.check_quota_change(&command)?;
                 self.check_xattr_change(ino, name).await?;
-                self.submit_attribute(ino, command, body).await
+                self.submit_attribute(ino, command, body).await.map_err(|errno| self.explain_expiry_error(errno))
             }
         }
     }
@@ -53,16 +53,14 @@ impl Call {
     async fn submit_attribute(&self, ino: Ino, command: Command, body: Bytes) -> Result<(), Errno> {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
-            // A default deletes the files that other users create.
-            Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } | Command::SetDefaultTtl { .. } => {
-                let directory = self.ask_for_change(ask::attributes(ino)).await?;
-                self.check_owner_strictly(&directory)?;
-                // A folder that ends leaves what is below it to the folder above it.
-                let reaches_below =
-                    !matches!(command, Command::SetDefaultTtl { .. }) || Box::pin(self.is_nested_folder(ino)).await?;
-                if reaches_below && directory.kind == FileKind::Directory {
-                    Box::pin(self.check_may_expire_below(ino)).await?;
-                }
+            Command::SetDefaultTtl { ttl_ns: None, .. }
+            | Command::SetInsideTtl { ttl_ns: 0, .. }
+            | Command::SetUnchangedTtl { ttl_ns: 0, .. } => {
+                self.check_owner_strictly(&self.ask_for_change(ask::attributes(ino)).await?)?;
+                self.submit(command).await.map(drop)
+            }
+            Command::SetDefaultTtl { .. } | Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } => {
+                self.check_may_set_default_ttl()?;
                 self.submit(command).await.map(drop)
             }
             // A program may set the expiry of an `O_TMPFILE` file before it gives the file a name, so that the file
@@ -70,12 +68,14 @@ impl Call {
             Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
                 self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
             }
-            Command::SetExpiry { ino, expiry } => {
-                self.check_expiry_change(ino, expiry).await?;
+            Command::SetExpiry { expiry: ExpiryChange::After { .. } | ExpiryChange::At { .. }, .. }
+            | Command::SetEphemeral { ephemeral: true, .. } => {
+                self.check_may_expire(ino).await?;
+                self.check_has_no_entries(ino).await?;
                 self.submit(command).await.map(drop)
             }
-            Command::SetEphemeral { ino, ephemeral: true } => {
-                self.check_may_expire(ino).await?;
+            Command::SetExpiry { ino, expiry } => {
+                self.check_expiry_change(ino, expiry).await?;
                 self.submit(command).await.map(drop)
             }
             Command::Replace { ino, expected, expiry, .. } => {
@@ -84,27 +84,6 @@ impl Call {
                 self.submit_with(command, body).await.map(drop)
             }
             command => self.submit_with(command, body).await.map(drop),
-        }
-    }
-
-    async fn is_nested_folder(&self, ino: Ino) -> Result<bool, Errno> {
-        if !self.is_folder(ino).await? {
-            return Ok(false);
-        }
-        let mut ancestor = ino;
-        while ancestor != Ino::ROOT {
-            ancestor = self.ask_for_change(ask::parent(ancestor)).await?.ino;
-            if self.is_folder(ancestor).await? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    async fn is_folder(&self, ino: Ino) -> Result<bool, Errno> {
-        match self.ask_for_change(ask::xattr(ino, Bytes::from_static(b"user.keelfs.default-ttl"))).await {
-            Err(Errno::NO_XATTR) => Ok(false),
-            value => value.map(|value| value.ends_with(b" inside") || value.ends_with(b" unchanged")),
         }
     }
 

@@ -240,7 +240,7 @@ fn a_tree_is_saved_under_load_and_restored_elsewhere() {
     let restored = |name: &str, attribute| xattr::get(&target.join("tree").join(name), attribute);
     assert_eq!(
         (restored("shared", "default-ttl"), restored("large", "expires")),
-        (Ok("3600".into()), Ok("4102444800".into()))
+        (Ok("3600 own".into()), Ok("4102444800".into()))
     );
     other.expect_agreement();
 

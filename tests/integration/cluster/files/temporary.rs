@@ -2,7 +2,7 @@
 
 use crate::cluster::manual::table_rows;
 use crate::cluster::shell::{script, variable};
-use crate::common::Cluster;
+use crate::common::{Cluster, rounds};
 
 /// Holds [E3].
 #[test]
@@ -16,14 +16,23 @@ fn changes_renew_an_expiry_and_commands_warn_of_what_stays() {
     script(&Cluster::start(1, [1]), include_str!("temporary/unchanged.sh"));
 }
 
-/// Holds [E3].
+/// Holds [E3], [E4].
 #[test]
 fn what_is_moved_in_expires_and_no_link_spreads_an_expiry() {
     script(&Cluster::start(1, [1]), include_str!("temporary/links.sh"));
 }
 
+/// Holds [E3], [E4].
 #[test]
-fn an_expiry_needs_the_owner_or_the_right_to_remove() {
+fn random_changes_obey_the_rules_of_the_manual() {
+    let seed = rounds("KEELFS_SEED", 1);
+    let text = format!("# needs: root python3\nchmod 755 .\npython3 -B \"$SOURCES/files/temporary/model.py\" {seed}\n");
+    script(&Cluster::start(1, [1]), &text);
+}
+
+/// Holds [E4].
+#[test]
+fn an_expiry_needs_the_right_to_remove() {
     script(&Cluster::start_with(1, [1], &["--tls"]), include_str!("temporary/rights.sh"));
 }
 

@@ -1,7 +1,7 @@
 # The five nodes of each release start with this program, and show the tree and the snapshots that the release has shown.
 
 use_private_network
-find_samples data.tar.zst 10
+find_samples data.tar.zst 11
 mkdir mnt
 trap 'keelfs cluster stop --dir stored/cluster || true; end_mounts_and_processes' EXIT
 
@@ -13,6 +13,13 @@ for sample in "${SAMPLES[@]}"; do
     if [[ ${sample##*/} != 0.[12].* ]]; then
         shows "$sample/snapshots.jsonl.xz" --snapshots mnt/.snapshots/{first,'second one',third}
         says yearly keelfs snapshot schedule
+    fi
+    # Up to 0.12.0, snapshots omit expiring files, which a rollback must not delete for that reason.
+    if [ "${sample##*/}" = 0.12.0 ]; then
+        keelfs backup /uploads --snapshot third --to third.tar
+        refused 'would delete /uploads/' keelfs snapshot restore third /uploads --replace --force
+        refused 'would delete /uploads/' keelfs restore third.tar /uploads --replace --force
+        refused 'lacks the expiring files' keelfs backup /uploads --since third.tar --to later.tar
     fi
     keelfs check --data
     unmounted mnt

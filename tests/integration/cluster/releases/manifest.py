@@ -27,6 +27,9 @@ def attributes_of(path):
     # The cluster's time stands still while no node runs, so the date of an expiry depends on the day of the test.
     if "user.keelfs.expires" in values:
         values["user.keelfs.expires"] = "set"
+    # Up to 0.12.0, the form `own` was shown without its word.
+    if "user.keelfs.default-ttl" in values:
+        values["user.keelfs.default-ttl"] = values["user.keelfs.default-ttl"].removesuffix(b" own".hex())
     return values
 
 

@@ -64,9 +64,24 @@ for case in 'level/LOCK:a database was started' 'lock:has locked a file there'; 
     exec 3<&-
 done
 
-# Another lock causes a question. Without a terminal, the answer is no.
+# Programs may read and lock what a rollback leaves as it is.
 exec 3<mnt1/www/lock
 flock 3
+touch mnt1/www/new
+keelfs snapshot restore s /www --replace </dev/null
+test ! -e mnt1/www/new
+keelfs snapshot restore s /www/lock --replace </dev/null
+exits_with 1 flock --nonblock mnt1/www/lock true
+exec 3<&-
+
+# The file of `keelfs lock` is always replaced, which only the nodes know.
+refused 'hold locks' keelfs lock /www/lock -- keelfs snapshot restore s /www --replace </dev/null
+is lock ls -A mnt1/www
+
+# A lock on a changed file causes a question. Without a terminal, the answer is no.
+exec 3>>mnt1/www/lock
+flock 3
+echo changed >&3
 touch mnt1/www/new
 echo n | refused 'Replace /www anyway?' script -qec 'keelfs snapshot restore s /www --replace' /dev/null
 echo y | refused 'hold locks' keelfs snapshot restore s /www --replace

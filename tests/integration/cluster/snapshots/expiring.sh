@@ -1,11 +1,18 @@
-# A rollback deletes no file merely because snapshots omit it. With a scoped certificate too, it also spares locks.
+# A rollback deletes no file merely because snapshots omit it, as they omit ephemeral files.
+# With a scoped certificate too, it also spares locks.
 # needs: root mounts
+
+# ephemeral PATH: creates such a file.
+ephemeral() {
+    echo data >"$1"
+    set_attribute ephemeral session "$1"
+}
 
 export KEELFS_TLS=$PWD/cluster/keys/client
 mkdir -p mnt1/app/uploads
 echo good >mnt1/app/config
 echo elsewhere >mnt1/outside
-echo data | keelfs write /app/uploads/old --ttl 30d
+ephemeral mnt1/app/uploads/old
 keelfs snapshot create s
 keelfs backup /app --snapshot s --to s.tar
 keelfs keys client cluster/keys/authority key --path /app
@@ -22,7 +29,7 @@ mv mnt1/renamed mnt1/app
 
 # Neither new content nor the end of its expiry puts the file into the snapshot.
 echo more >>mnt1/app/uploads/old
-keelfs ttl /app/uploads/old 0
+setfattr -x keelfs.ephemeral mnt1/app/uploads/old
 refused "$omits" keelfs snapshot restore s /app --replace
 is 'bad data more' on_one_line cat mnt1/app/{config,uploads/old}
 
@@ -34,7 +41,7 @@ is '' ls mnt1/app/uploads
 
 # The same holds for an empty directory.
 mkdir mnt1/app/spool
-keelfs ttl /app/spool 30d
+set_attribute ephemeral session mnt1/app/spool
 keelfs snapshot create t
 keelfs backup /app --snapshot t --to t.tar
 refused 'would delete /app/spool' keelfs snapshot restore t /app --replace
@@ -45,22 +52,39 @@ keelfs snapshot restore t /app --replace --delete-expiring
 test ! -e mnt1/app/spool
 
 # And for a file that has taken a name of the snapshot.
-echo draft | keelfs write /app/draft --ttl 30d
+ephemeral mnt1/app/draft
 keelfs snapshot create u
 mv mnt1/app/{draft,config}
 refused 'would delete /app/config' keelfs snapshot restore u /app --replace
 keelfs snapshot restore u /app --replace --delete-expiring
 is good cat mnt1/app/config
 
-# A rollback does undo the creation of an expiring file, and the move of a file that the snapshot has.
-echo data | keelfs write /app/uploads/new --ttl 30d
+# A rollback does undo the creation of an ephemeral file, and the move of a file that the snapshot has.
+ephemeral mnt1/app/uploads/new
 mv mnt1/outside mnt1/app/uploads
 keelfs snapshot restore s /app --replace
 is '' ls mnt1/app/uploads
 
-echo data | keelfs write /app/uploads/new --ttl 30d
+ephemeral mnt1/app/uploads/new
 keelfs restore s.tar /app --replace --delete-expiring
 is '' ls mnt1/app/uploads
+
+# An expiring file is in the snapshot, and in its archive. Both bring it back with its deadline.
+echo photo | keelfs write /app/uploads/photo --ttl 90d
+deadline=$(attribute expires mnt1/app/uploads/photo)
+keelfs snapshot create v
+keelfs backup /app --snapshot v --to v.tar
+keelfs backup /app --since v.tar --to later.tar
+for restore in 'snapshot restore v /app' 'restore v.tar /app --then later.tar'; do
+    for lost in photo nothing; do
+        rm -f mnt1/app/uploads/$lost
+        # shellcheck disable=SC2086 # several words
+        keelfs $restore --replace
+        is photo cat mnt1/app/uploads/photo
+        is "$deadline" attribute expires mnt1/app/uploads/photo
+    done
+done
+keelfs restore v.tar /app --replace
 
 # A scoped certificate may not list locks.
 exec 3<mnt1/app/config

@@ -1,4 +1,4 @@
-# A snapshot reveals no expiring file, no file of another user, and nothing outside the directory of a scoped certificate.
+# A snapshot reveals no file of another user, and nothing outside the directory of a scoped certificate.
 # needs: root mounts
 
 # as_user ID COMMAND…
@@ -6,7 +6,7 @@ as_user() {
     setpriv --reuid "$1" --regid "$1" --clear-groups "${@:2}"
 }
 
-# The snapshot is taken of three directories, an expiring secret, a privileged program and a device.
+# The snapshot is taken of three directories, an ephemeral secret, a privileged program and a device.
 export KEELFS_TLS=$PWD/cluster/keys/client
 chmod 755 .
 mkdir mnt1/{home,team,outside}
@@ -14,16 +14,16 @@ chown 1 mnt1/home
 for directory in home team outside; do
     echo "$directory" >"mnt1/$directory/f"
 done
-echo secret | keelfs write /team/token --ttl 1h
+echo secret >mnt1/team/token
+set_attribute ephemeral session mnt1/team/token
 install -m 6755 /bin/true mnt1/program
 setfattr -n security.capability -v 0x0100000200200000000000000000000000000000 mnt1/program
 mknod mnt1/device c 1 3
 keelfs snapshot create s
 
-# Afterwards, a file becomes private. The secret expires, possibly before `keelfs ttl` has ended.
+# Afterwards, a file becomes private, and the secret is removed.
 chmod 600 mnt1/home/f
-keelfs ttl /team/token 1ms || true
-soon test ! -e mnt1/team/token
+rm mnt1/team/token
 
 # The snapshot has neither the privileges, nor the device, nor the secret.
 is 755 stat -c %a mnt1/.snapshots/s/program
@@ -33,26 +33,12 @@ is f ls mnt1/team/.snapshots/s
 refused 'no such' keelfs snapshot restore s /team/token
 refused neither keelfs history /team/token
 
-# The history of a file skips a snapshot that was taken while the file had a ttl.
-keelfs ttl /home/f 1h
+# The history of a file skips a snapshot that was taken while the file was ephemeral.
+set_attribute ephemeral session mnt1/home/f
 keelfs snapshot create gap
-keelfs ttl /home/f 0
+setfattr -x keelfs.ephemeral mnt1/home/f
 keelfs history /home/f | is 3 wc -l
 keelfs snapshot delete gap
-
-# A snapshot also omits the secret of a restore that waits for the rest of its archive.
-mkdir mnt1/saved
-echo secret | keelfs write /saved/token --ttl 1h
-seq 999999 >mnt1/saved/large
-keelfs backup /saved --to saved.tar
-{
-    head -c 5M saved.tar
-    soon grep -rq secret mnt1 --exclude-dir saved
-    keelfs snapshot create during >&2
-} | refused truncated keelfs restore - /again
-says large find mnt1/.snapshots/during/.keelfs-*
-is '' find mnt1/.snapshots -name token
-keelfs snapshot delete during
 
 # With `snapshots=owner`, the owner of a directory reads its snapshots. Other users and former owners do not.
 is home as_user 1 cat mnt1/home/.snapshots/s/f

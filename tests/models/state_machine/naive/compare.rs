@@ -51,7 +51,7 @@ impl Naive {
         let scope = match (node.is_folder, node.renews) {
             (true, true) => " unchanged",
             (true, false) => " inside",
-            (false, _) => "",
+            (false, _) => " own",
         };
         let computed = [
             ("version", Some(node.version.0.to_string())),

@@ -37,6 +37,7 @@ impl Naive {
                 if let Expected::Version(version) = expected {
                     self.expect_version(ino, version)?;
                 }
+                self.check_expiry(ino, expiry)?;
                 let was_temporary = self.nodes[&ino].is_temporary;
                 self.set_deadline(ino, expiry);
                 if was_temporary {

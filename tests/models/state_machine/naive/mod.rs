@@ -136,11 +136,7 @@ impl Naive {
             Command::Tick | Command::Node(_) | Command::Rewrite(_) => {}
             Command::Expire { ino, deadline } => {
                 if self.due_at(*ino) == Some(deadline.0) && deadline.0 <= self.now {
-                    let Node { deadline, is_temporary, .. } = self.nodes[ino];
-                    self.unname(*ino);
-                    self.nodes
-                        .entry(*ino)
-                        .and_modify(|node| (node.deadline, node.is_temporary) = (deadline, is_temporary));
+                    self.expire(*ino);
                 }
             }
             Command::EndSession { session, last_seen } => {
@@ -196,8 +192,8 @@ impl Naive {
                 self.free_name(parent, &name)?;
                 self.check_link(ino, parent)?;
                 self.node(ino)?.keepers.clear();
-                self.note_link(ino, parent);
                 self.enter(parent, name, ino);
+                self.note_name(ino, parent);
                 self.touch(ino);
                 self.shown(ino)
             }
@@ -233,6 +229,7 @@ impl Naive {
                 self.file(ino)?;
                 self.named(ino)?;
                 self.expect_version(ino, expected)?;
+                self.check_expiry(ino, expiry)?;
                 self.set_deadline(ino, expiry);
                 self.rewrite(ino, body)
             }
@@ -269,11 +266,13 @@ impl Naive {
             Command::SetExpiry { ino, expiry } => {
                 self.deletable(ino)?;
                 self.named(ino)?;
+                self.check_expiry(ino, expiry)?;
                 self.set_deadline(ino, expiry);
                 self.done(ino)
             }
             Command::SetNamelessExpiry { ino, expiry } => {
                 self.deletable(ino)?;
+                self.check_expiry(ino, expiry)?;
                 self.set_deadline(ino, expiry);
                 self.done(ino)
             }
@@ -289,6 +288,7 @@ impl Naive {
                 self.deletable(ino)?;
                 if ephemeral {
                     self.named(ino)?;
+                    self.check_first_expiry(ino)?;
                 }
                 self.node(ino)?.ephemeral = ephemeral.then_some(self.session);
                 self.done(ino)
@@ -398,7 +398,7 @@ impl Naive {
     }
 
     fn set_deadline(&mut self, ino: Ino, expiry: ExpiryChange) {
-        let (now, clock, is_in_folder) = (self.now, self.clock, self.is_in_one_folder(ino));
+        let (now, clock, is_in_folder) = (self.now, self.clock, !self.names_in_folders(ino).is_empty());
         let at = |unix_seconds| Some(now + (i128::from(unix_seconds) * 1_000_000_000 - clock).max(0) as u64);
         let Some(node) = self.nodes.get_mut(&ino) else { return };
         (node.deadline, node.is_temporary) = match expiry {
@@ -480,10 +480,12 @@ impl Naive {
 
     fn lose_name(&mut self, ino: Ino) {
         self.touch(ino);
+        if self.names_in_folders(ino).is_empty() {
+            self.keep(ino);
+        }
         if !self.names(ino).is_empty() {
             return;
         }
-        self.keep(ino);
         let alive: BTreeSet<_> = self.sessions.keys().copied().collect();
         match self.nodes.get_mut(&ino) {
             Some(node) if !alive.is_empty() => node.keepers = alive,
@@ -550,19 +552,17 @@ impl Naive {
             (Some(_), None) => return Err(Refusal::NoSuchName),
             (Some(version), Some(t)) => self.expect_version(t, version)?,
         }
-        let mut entering = vec![self.entering(source, from.parent, to.parent, target)?];
+        let mut moves = vec![(source, from.parent, to.parent, self.check_move(source, target)?)];
         if let Some(target) = target.filter(|_| exchange) {
-            entering.push(self.entering(target, to.parent, from.parent, Some(source))?);
+            moves.push((target, to.parent, from.parent, self.check_move(target, Some(source))?));
         }
         let whiteout =
             (mode == RenameMode::Whiteout).then(|| self.create_nameless(from.parent, FileKind::CharDevice, (0, 0)));
-        if !exchange && target.is_some_and(|target| !self.nodes[&target].is_temporary) {
-            self.keep(source);
-        }
-        let folders = self.folders_by_name();
         self.move_names(&from, &to, source, target, exchange, whiteout);
-        self.keep_what_has_left(&folders);
-        entering.into_iter().flatten().for_each(|(ino, parent)| self.make_temporary(ino, parent));
+        for (ino, from, to, replaces_spared) in moves {
+            self.note_move(ino, from, to, replaces_spared);
+        }
+        whiteout.into_iter().for_each(|ino| self.make_temporary(ino, from.parent));
         self.shown(source)
     }
 

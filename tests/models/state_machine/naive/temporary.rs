@@ -1,24 +1,28 @@
-//! Folders for temporary files. The state machine follows what moves; the model compares the whole tree before and after.
+//! The rules of expiry. The state machine walks what moves; the model compares each name's folder before and after.
 
 use super::Naive;
 use keelfs_fs::*;
 use std::collections::BTreeMap;
 
-/// For each inode, the directory and the folder of each of its names.
-type Folders = BTreeMap<Ino, Vec<Place>>;
-type Place = (Ino, Option<Ino>);
+/// The folder of each directory.
+type Folders = BTreeMap<Ino, Option<Ino>>;
 
 impl Naive {
     pub(super) fn set_default_ttl(&mut self, ino: Ino, ttl_ns: u64, is_inside: bool) -> Outcome {
-        let folders = self.folders_by_name();
+        let before = self.folders();
         let directory = self.directory(ino)?;
         directory.default_ttl = Some(ttl_ns).filter(|ns| *ns > 0);
         directory.is_folder = is_inside && ttl_ns > 0;
         directory.renews = false;
-        // A new folder adopts the temporary files below it.
-        if !directory.is_folder {
-            self.keep_what_has_left(&folders);
+
+        // A name is spared if it is in a folder that it has not entered. But a new inner folder adopts temporary files.
+        for (directory, now) in self.folders() {
+            let has_lost_folder = before[&directory] == Some(ino) && now != Some(ino);
+            if now.is_some() && (has_lost_folder || before[&directory].is_none()) {
+                self.nodes[&directory].entries.clone().into_iter().for_each(|(_, entry)| self.keep(entry));
+            }
         }
+        self.keep_all_outside();
         self.done(ino)
     }
 
@@ -29,36 +33,13 @@ impl Naive {
         self.folder_of(self.names(directory).first()?.0)
     }
 
-    fn folders(&self, ino: Ino) -> Vec<Option<Ino>> {
-        let mut folders: Vec<_> = self.names(ino).iter().map(|(parent, _)| self.folder_of(*parent)).collect();
-        folders.sort();
-        folders
+    fn folders(&self) -> Folders {
+        let directories = self.nodes.iter().filter(|(_, node)| node.kind == FileKind::Directory);
+        directories.map(|(ino, _)| (*ino, self.folder_of(*ino))).collect()
     }
 
-    pub(super) fn folders_by_name(&self) -> Folders {
-        let places = |ino| self.names(ino).iter().map(|(parent, _)| (*parent, self.folder_of(*parent))).collect();
-        self.nodes.iter().filter(|(_, node)| node.is_temporary).map(|(ino, _)| (*ino, places(*ino))).collect()
-    }
-
-    /// Keep each inode that has more names in some folder, or outside, than before. An exchange can leave these numbers
-    /// as they are, so also keep an inode whose directory has changed its folder.
-    pub(super) fn keep_what_has_left(&mut self, before: &Folders) {
-        for (ino, now) in self.folders_by_name() {
-            let before = &before[&ino];
-            let count = |places: &[Place], folder| places.iter().filter(|(_, other)| *other == folder).count();
-            let has_left = |(parent, folder): &Place| {
-                count(&now, *folder) > count(before, *folder)
-                    || before.iter().any(|(directory, former)| directory == parent && former != folder)
-            };
-            if now.iter().any(has_left) {
-                self.keep(ino);
-            }
-        }
-    }
-
-    pub(super) fn is_in_one_folder(&self, ino: Ino) -> bool {
-        let folders = self.folders(ino);
-        folders.first().is_some_and(|first| first.is_some() && folders.last() == Some(first))
+    pub(super) fn names_in_folders(&self, ino: Ino) -> Vec<(Ino, Name)> {
+        self.names(ino).into_iter().filter(|(parent, _)| self.folder_of(*parent).is_some()).collect()
     }
 
     fn has_own_expiry(&self, ino: Ino) -> bool {
@@ -66,39 +47,59 @@ impl Naive {
         node.ephemeral.is_some() || node.deadline.is_some() && !node.is_temporary
     }
 
+    pub(super) fn check_first_expiry(&self, ino: Ino) -> Result<(), Refusal> {
+        if self.names(ino).len() > 1 && !self.has_own_expiry(ino) { Err(Refusal::TooManyLinks) } else { Ok(()) }
+    }
+
+    pub(super) fn check_expiry(&self, ino: Ino, expiry: ExpiryChange) -> Result<(), Refusal> {
+        if matches!(expiry, ExpiryChange::Keep | ExpiryChange::Clear) { Ok(()) } else { self.check_first_expiry(ino) }
+    }
+
     pub(super) fn check_link(&self, ino: Ino, parent: Ino) -> Result<(), Refusal> {
         let names = self.names(ino);
         let is_new_directory = !names.is_empty() && names.iter().all(|(other, _)| *other != parent);
-        let is_new_folder = self.folder_of(parent).is_some() && !self.folders(ino).contains(&self.folder_of(parent));
-        if is_new_directory && (is_new_folder || self.has_own_expiry(ino)) { Err(Refusal::MUST_COPY) } else { Ok(()) }
+        if is_new_directory && self.has_own_expiry(ino) { Err(Refusal::MUST_COPY) } else { Ok(()) }
     }
 
-    /// The inode and its new directory, if this move makes the inode temporary.
-    pub(super) fn entering(
-        &self,
-        ino: Ino,
-        from: Ino,
-        to: Ino,
-        old: Option<Ino>,
-    ) -> Result<Option<(Ino, Ino)>, Refusal> {
-        let enters = self.folder_of(to).is_some() && self.folder_of(to) != self.folder_of(from);
-        let is_linked = self.names(ino).len() > 1;
-        let spreads_expiry = is_linked && self.has_own_expiry(ino) && old.is_some_and(|old| !self.has_own_expiry(old));
-        if spreads_expiry || enters && (is_linked || !self.nodes[&ino].entries.is_empty()) {
-            return Err(Refusal::MUST_COPY);
+    /// Returns whether the inode at the new name is spared by its folder.
+    pub(super) fn check_move(&self, ino: Ino, old: Option<Ino>) -> Result<bool, Refusal> {
+        let shares_expiry = self.names(ino).len() > 1 && self.has_own_expiry(ino);
+        if shares_expiry && old.is_some_and(|old| !self.has_own_expiry(old)) {
+            return Err(Refusal::TooManyLinks);
         }
-        let replaces_permanent = old.is_some_and(|old| self.nodes[&old].deadline.is_none());
-        Ok((enters && !replaces_permanent).then_some((ino, to)))
+        Ok(old.is_some_and(|old| !self.nodes[&old].is_temporary))
     }
 
-    pub(super) fn note_link(&mut self, ino: Ino, parent: Ino) {
-        let folders = self.folders(ino);
-        if folders.is_empty() {
-            self.keep(ino);
-            self.make_temporary(ino, parent);
-        } else if folders.iter().any(|folder| *folder != self.folder_of(parent)) {
+    pub(super) fn note_move(&mut self, ino: Ino, from: Ino, to: Ino, replaces_spared: bool) {
+        if self.folder_of(from) != self.folder_of(to) {
+            self.note_name(ino, to);
+        }
+        if replaces_spared && self.folder_of(to).is_some() {
             self.keep(ino);
         }
+    }
+
+    /// `top` has got a name in `parent`, which brings along the names below it.
+    pub(super) fn note_name(&mut self, top: Ino, parent: Ino) {
+        let Some(folder) = self.folder_of(parent) else { return self.keep_all_outside() };
+        let full_time = self.nodes[&folder].default_ttl.map(|ttl| self.now + ttl);
+        for ino in self.nodes.keys().copied().collect::<Vec<_>>() {
+            let names = self.names_in_folders(ino);
+            let is_brought =
+                |directory: Ino| self.folder_of(directory) == Some(folder) && self.is_at_or_below(directory, top);
+            let new_names = usize::from(ino == top) + names.iter().filter(|(parent, _)| is_brought(*parent)).count();
+            let node = self.nodes.get_mut(&ino).unwrap();
+            if new_names == 0 || node.deadline.is_some() && !node.is_temporary {
+                continue;
+            }
+            node.deadline =
+                if names.len() == new_names { full_time } else { node.deadline.max(node.deadline.and(full_time)) };
+            node.is_temporary = node.deadline.is_some();
+        }
+    }
+
+    fn is_at_or_below(&self, directory: Ino, top: Ino) -> bool {
+        directory == top || self.names(directory).first().is_some_and(|(parent, _)| self.is_at_or_below(*parent, top))
     }
 
     pub(super) fn make_temporary(&mut self, ino: Ino, parent: Ino) {
@@ -113,13 +114,31 @@ impl Naive {
         if matches!(command, Command::SetExpiry { .. } | Command::SetNamelessExpiry { .. } | Command::CloseSession) {
             return;
         }
-        for (ino, places) in self.folders_by_name().into_iter().filter(|(ino, _)| existing.contains(ino)) {
-            let folder = places.iter().min().and_then(|(_, folder)| self.nodes.get(folder.as_ref()?));
-            let renewed = folder.filter(|folder| folder.renews).and_then(|folder| Some(self.now + folder.default_ttl?));
-            if let Some(node) = self.nodes.get_mut(&ino).filter(|node| node.change == self.index) {
-                node.deadline = node.deadline.max(renewed);
+        for ino in existing {
+            if !self.nodes.get(ino).is_some_and(|node| node.is_temporary && node.change == self.index) {
+                continue;
             }
+            let folders = self.names(*ino).into_iter().filter_map(|(parent, _)| self.folder_of(parent));
+            let renewing = folders.map(|folder| &self.nodes[&folder]).filter(|folder| folder.renews);
+            let renewed = renewing.filter_map(|folder| Some(self.now + folder.default_ttl?)).max();
+            self.nodes.entry(*ino).and_modify(|node| node.deadline = node.deadline.max(renewed));
         }
+    }
+
+    pub(super) fn expire(&mut self, ino: Ino) {
+        let super::Node { deadline, is_temporary, .. } = self.nodes[&ino];
+        for (parent, name) in if is_temporary { self.names_in_folders(ino) } else { self.names(ino) } {
+            let _ = self.leave(parent, &name);
+        }
+        if self.names(ino).is_empty() {
+            self.nodes.entry(ino).and_modify(|node| (node.deadline, node.is_temporary) = (deadline, is_temporary));
+        }
+    }
+
+    fn keep_all_outside(&mut self) {
+        let is_outside = |ino: &Ino| !self.names(*ino).is_empty() && self.names_in_folders(*ino).is_empty();
+        let temporary = self.nodes.iter().filter(|(_, node)| node.is_temporary).map(|(ino, _)| *ino);
+        temporary.filter(is_outside).collect::<Vec<_>>().into_iter().for_each(|ino| self.keep(ino));
     }
 
     pub(super) fn keep(&mut self, ino: Ino) {

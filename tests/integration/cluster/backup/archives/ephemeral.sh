@@ -2,10 +2,12 @@
 
 # Everything in /d is ephemeral, except the file `lasting`.
 mkdir -p mnt1/d/{empty,used}
+set_attribute ephemeral session mnt1/d/empty
+set_attribute ephemeral session mnt1/d/used
 echo kept >mnt1/d/used/lasting
-touch mnt1/d/{empty,used}/brief
-for name in empty empty/brief used used/brief; do
-    set_attribute ephemeral session "mnt1/d/$name"
+for name in empty used; do
+    touch "mnt1/d/$name/brief"
+    set_attribute ephemeral session "mnt1/d/$name/brief"
 done
 
 # Only that file and its directory remain in the copy.

@@ -95,16 +95,15 @@ impl Manifest {
         Manifest(kept)
     }
 
-    /// What a snapshot has: nothing that expires, unless it is a directory with entries.
+    /// What a snapshot has: nothing ephemeral, unless it is a directory with entries.
     pub fn lasting(&self, tree: &Tree) -> Manifest {
         let has_entries = |ino| {
             let listing = tree.ask(Query::ReadDirectory { ino: Ino(ino), after: 0, limit: 1 });
             matches!(listing, Answer::Directory { entries, .. } if !entries.is_empty())
         };
+        let lasting = self.without_ephemeral();
         let mut kept = self.0.clone();
-        kept.retain(|_, (ino, texts)| {
-            !texts[3].contains("user.keelfs.expires") || texts[0] == "40000 " && has_entries(*ino)
-        });
+        kept.retain(|path, (ino, texts)| lasting.0.contains_key(path) || texts[0] == "40000 " && has_entries(*ino));
         Manifest(kept)
     }
 

@@ -25,14 +25,41 @@ is '3600 inside' attribute default-ttl mnt1/copy/tmp
 keelfs restore full.tar /app --then moved.tar --replace
 is "$saved" expiries /app
 
-# Without their folder, the files are kept. No restored file gets a new expiry from the place of the restore.
+# Without their folder, the files are kept. In a folder, they keep their saved expiry, or get the folder's.
 keelfs restore dir.tar /rescued
 is '' expiries /rescued
 keelfs restore dir.tar /app/tmp/again
 is 'folder: folder:/file' expiries /app/tmp/again
 keelfs snapshot restore moved /app/leaves --to /app/tmp/back
-is '' expiries /app/tmp/back
-test -e mnt1/app/tmp/back/file
+is 'folder: folder:/file' expiries /app/tmp/back
+keelfs snapshot restore moved /app/leaves/file --to /app/tmp/single
+is folder: expiries /app/tmp/single
+tar -C mnt1/app/leaves -cf plain.tar file
+mkdir mnt1/app/tmp/existing
+for target in unpacked existing; do
+    keelfs restore plain.tar /app/tmp/$target
+    is 'folder: folder:/file' expiries /app/tmp/$target
+done
+mkdir mnt1/inbox
+set_attribute default-ttl '1h inside' mnt1/inbox
+keelfs restore plain.tar /inbox
+is folder:/file expiries /inbox
+keelfs restore plain.tar /app/tmp/kept --no-expiry
+keelfs snapshot restore moved /app/tmp/dir --to /app/tmp/kept/dir --no-expiry
+is '' expiries /app/tmp/kept
+
+# At its former path, a permanent file stays permanent. A rollback leaves unchanged expiring files in place.
+rm mnt1/app/tmp/permanent
+keelfs snapshot restore moved /app/tmp/permanent
+is '' expiries /app/tmp/permanent
+ln mnt1/app/tmp/dir/{file,link}
+keelfs snapshot create linked
+inodes=$(stat -c %i mnt1/app/tmp/{own,dir/file})
+before=$(expiries /app)
+rm -r mnt1/app/tmp/{back,permanent}
+keelfs snapshot restore linked /app --replace
+is "$before" expiries /app
+is "$inodes" stat -c %i mnt1/app/tmp/{own,dir/file}
 
 # An incremental backup notices the end of the folder.
 keelfs backup /copy --to before.tar
@@ -47,8 +74,9 @@ set_attribute default-ttl '1h own' mnt1/leases
 keelfs backup /leases --to leases.tar
 keelfs restore leases.tar /restored
 tar -xf leases.tar -C mnt1/untarred --xattrs --xattrs-include='*'
-is 3600 attribute default-ttl mnt1/restored
-is 3600 attribute default-ttl mnt1/untarred
+is '3600 own' attribute default-ttl mnt1/restored
+is '3600 own' attribute default-ttl mnt1/untarred
+set_attribute default-ttl "$(attribute default-ttl mnt1/restored)" mnt1/untarred
 
 # tar creates the files of an increment in the folder, where they would get its expiry.
 keelfs backup /app --to first.tar

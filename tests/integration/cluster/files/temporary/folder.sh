@@ -20,7 +20,7 @@ for mount in mnt1 behind; do
         mv tmp/own keep/
     )
     is '3600 inside' attribute default-ttl "mnt1/$mount/tmp"
-    for kept in tmp tmp/earlier tmp/earlier/file tmp/linked keep/replaced keep/leaves keep/leaves/c/file; do
+    for kept in tmp tmp/earlier tmp/earlier/file keep/replaced keep/leaves keep/leaves/c/file; do
         has_no_expiry "mnt1/$mount/$kept"
     done
     keelfs ttl --recursive "/$mount" >listed
@@ -28,7 +28,9 @@ for mount in mnt1 behind; do
     is 2 grep -c 'folder  until empty' listed
     grep "own  .* /$mount/keep/own$" listed
     grep "folder  .* /$mount/tmp/returned$" listed
-    is 35 grep -c '' listed
+    grep "folder  .* /$mount/tmp/linked$" listed
+    is 36 grep -c '' listed
+    is none keelfs ttl "/$mount/keep/linked"
 
     keelfs update "$mount/$mount/tmp/updated" --create --ttl 0 --ignore-input -- echo precious
     echo precious | keelfs write "/$mount/tmp/written" --ttl 0
@@ -46,8 +48,12 @@ for mount in mnt1 behind; do
     mkdir -p "$mount/$mount/tmp/new/deep"
     exec 8>"$mount/$mount/tmp/new/lock"
     flock 8
+    echo kept >"$mount/$mount/keep/saved"
+    ln "$mount/$mount/keep/saved" "$mount/$mount/tmp/new/deep/"
     touch "$mount/$mount/tmp/new/deep/later"
     soon test ! -e "mnt1/$mount/tmp/new/deep"
+    is kept cat "mnt1/$mount/keep/saved"
+    has_no_expiry "mnt1/$mount/keep/saved"
     exits_with 1 flock -n "mnt1/$mount/tmp/new/lock" true
     keelfs ttl --recursive "/$mount/tmp" | grep "until unlocked  *.*/lock$"
     flock -u 8

@@ -24,16 +24,23 @@ for mount in mnt1 behind; do
         set_attribute default-ttl '1h unchanged' trash
         # Enough changes for the mount with write-behind to queue the rest.
         touch keep/{1..30} keep/{file,shared,saved,tree/deep/file} trash/below/new
+        has_no_expiry keep/tree/deep/file
         ln keep/shared keep/other
         mv keep/file trash/below/
-        refused 'cross-device' ln keep/other trash/below/
+        ln keep/2 trash/below/
+        # A move keeps the inodes, so an open file loses no write.
+        exec 7>>keep/tree/deep/file
         mv keep/shared keep/tree trash/below/
+        echo late >&7
+        exec 7>&-
+        is late cat trash/below/tree/deep/file
+        test keep/other -ef trash/below/shared
         mv keep/saved trash/permanent
         ln trash/below/new trash/linked
-        for expiring in trash/below/{file,shared,tree,tree/deep/file,new}; do
+        for expiring in trash/below/{2,file,shared,tree,tree/deep/file,new}; do
             attribute ttl "$expiring"
         done
-        has_no_expiry keep/other
+        is none keelfs ttl keep/other
         has_no_expiry trash/permanent
 
         # Programs that join equal files must not give a document the expiry of a download.
@@ -42,7 +49,8 @@ for mount in mnt1 behind; do
         set_attribute ttl 1h downloads/download
         for document in keep/document downloads/document; do
             refused 'cross-device' replace_as_jdupes downloads/download $document
-            refused 'cross-device' ln -f downloads/download $document
+            refused '' ln -f downloads/download $document
+            grep -E 'cross-device|Too many links' said
             has_no_expiry $document
         done
         replace_as_jdupes keep/document downloads/document
@@ -57,15 +65,33 @@ for mount in mnt1 behind; do
         refused 'File exists' ln locks/second locks/lock
         replace_as_jdupes locks/second locks/lock
         attribute ttl locks/lock
+        set_attribute ttl 2h locks/lock
+
+        # An expiry is refused if it would delete a backup, or would not delete what it is set on.
+        cp -al downloads/document keep/backup
+        refused 'Too many links' set_attribute ttl 1h keep/backup
+        refused 'Too many links' set_attribute ephemeral session keep/backup
+        refused 'Too many links' set_attribute cas "$(attribute version keep/backup) ttl=1h"$'\n'new keep/backup
+        refused 'several hard links' keelfs ttl keep/backup 1h
+        refused 'several hard links' keelfs write keep/backup --ttl 1h </dev/null
+        head -c 3M /dev/zero | refused 'several hard links' keelfs write keep/backup --ttl 1h
+        refused 'several hard links' keelfs update keep/backup --ttl 1h -- cat
+        is equal cat keep/backup
+        refused 'not empty' set_attribute ttl 1h keep
+        refused 'not empty' set_attribute expires 2100-01-01 keep
+        refused default-ttl keelfs ttl keep 1h
+        has_no_expiry keep
+        mkdir locks/directory
+        set_attribute ttl 1h locks/directory
     )
 done
 
-# The subcommands copy nothing, and say so.
-mkdir -p mnt1/full/entry
-touch mnt1/{moved,committed}
+soon grep -q 'several hard links' cluster/mount-1.log
+soon grep -q 'default-ttl' cluster/mount-1.log
+
+# The subcommands move in the same way.
+mkdir -p mnt1/{moved,committed}/entry
 keelfs mv /moved /mnt1/trash
 keelfs txn --mv /committed=/mnt1/trash/committed
-attribute ttl mnt1/mnt1/trash/moved
-attribute ttl mnt1/mnt1/trash/committed
-refused 'copy it' keelfs mv /full /mnt1/trash
-refused 'copy it' keelfs txn --mv /full=/mnt1/trash/full
+attribute ttl mnt1/mnt1/trash/moved/entry
+attribute ttl mnt1/mnt1/trash/committed/entry

@@ -1,4 +1,4 @@
-# Root owns all files, and the user may write to each of them.
+# Root owns all files but those named `owned`, and the user may write to each of them.
 # needs: root
 chmod 755 .
 cp "$(command -v keelfs)" program
@@ -19,18 +19,18 @@ by_write() { as_user ./program write "$1" --ttl 1h </dev/null; }
 mkdir -m 755 mnt1/closed
 mkdir -m 777 mnt1/open
 mkdir -m 1777 mnt1/sticky
-touch mnt1/{closed/file,closed/owned,open/file,open/linked,sticky/file}
+touch mnt1/{closed/file,closed/owned,open/file,open/linked,sticky/file,sticky/owned}
 ln mnt1/open/linked mnt1/closed/
 chmod 666 mnt1/*/*
-chown 1000 mnt1/closed/owned
+chown 1000 mnt1/{closed,sticky}/owned
 
 for way in by_ttl by_expires by_ephemeral by_cas by_staged_cas by_subcommand by_write; do
-    for file in closed/file open/linked sticky/file; do
+    for file in closed/file closed/owned open/linked sticky/file; do
         refused '' $way mnt1/$file
         grep -E 'not permitted|ermission denied' said
         refused 'No such attribute' attribute ttl mnt1/$file
     done
-    $way mnt1/closed/owned
+    $way mnt1/sticky/owned
     $way mnt1/open/file
 done
 soon grep -q 'user 1000 cannot set an expiry' cluster/mount-1.log

@@ -49,6 +49,16 @@ no_match expired said
 is none keelfs ttl --recursive /kept
 test -e mnt1/kept/locked
 
+# A snapshot has it too.
+keelfs snapshot create late
+says 'expired since the snapshot: 1' keelfs snapshot restore late /copy --to /later
+says 'expired since the snapshot: 1' keelfs snapshot restore late /copy/locked --to /later/single
+soon test ! -e mnt1/later/locked -a ! -e mnt1/later/single
+keelfs snapshot restore late /copy --to /saved --no-expiry 2>said
+no_match expired said
+is none keelfs ttl --recursive /saved
+test -e mnt1/saved/locked
+
 # The permission to write does not suffice for a default.
 chmod 755 .
 mkdir -m 777 mnt1/team
@@ -59,27 +69,16 @@ refused 'not permitted' as_user '1h own'
 set_attribute default-ttl '9h unchanged' mnt1/team
 refused 'not permitted' as_user 0
 refused 'not permitted' setpriv --reuid 1000 --regid 1000 --clear-groups setfattr -x user.keelfs.default-ttl mnt1/team
+
+# Even the owner may only end it, because it would delete what root stores there later.
 chown 1000 mnt1/team
-as_user '1h unchanged'
-
-# The owner must also be able to remove files from each directory below.
-mkdir -p mnt1/team/own/backups
-chown 1000 mnt1/team/own
-for mode in 755 1777; do
-    chmod $mode mnt1/team/own/backups
-    refused 'not permitted' as_user '1h unchanged'
-    refused 'not permitted' as_user '1h inside'
-done
-chmod 0777 mnt1/team/own/backups
-as_user '1h unchanged'
-
-# The end of an inner folder would leave the same files to the outer one.
-chmod 700 mnt1/team/own/backups
-set_attribute default-ttl '30d unchanged' mnt1/team/own
-for value in 0 '1d own'; do
-    refused 'not permitted' setpriv --reuid 1000 --regid 1000 --clear-groups setfattr -n user.keelfs.default-ttl -v "$value" mnt1/team/own
-done
-rm -r mnt1/team/own
+refused 'not permitted' as_user '1h unchanged'
+refused 'not permitted' as_user '1h own'
+as_user 0
+# Root in a container lacks CAP_SYS_ADMIN, but may remove every file.
+as_root_without() { setpriv --bounding-set "$1" --inh-caps "$1" setfattr -n keelfs.default-ttl -v '1h unchanged' mnt1/team; }
+refused '' as_root_without -fowner
+as_root_without -sys_admin
 
 echo secret >mnt1/secret
 ln -s secret mnt1/link
@@ -89,5 +88,6 @@ for ttl in '' 0 1h; do
 done
 says 'snapshots keep' keelfs ttl /secret 1h
 says 'snapshots keep' keelfs write /secret --ttl 1h </dev/null
-says 'once it is empty' keelfs ttl /kept 1h
+mkdir mnt1/empty
+says 'while it is empty' keelfs ttl /empty 1h
 says '3600 unchanged' keelfs ttl /team
