@@ -11,11 +11,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// keelfs never reuses an inode number, so one generation is enough.
 pub const GENERATION: Generation = Generation(0);
-/// The block size that `stat(2)` recommends for IO, in bytes. A large one saves requests to the cluster.
+/// The block size that `stat(2)` recommends for IO, in bytes. A large one saves requests to the cluster. But GDBM keeps
+/// the value as the size of a new database's buckets, and `cp --sparse=always` finds no smaller holes.
 const BLOCK_BYTES: u32 = 64 << 10;
-/// The same for an empty file, such as the target of `cp`. Each write is a log entry, so writers should send much at
-/// once. In other files, this size would make programs with buffers read far more than they need.
-const EMPTY_FILE_BLOCK_BYTES: u32 = 512 << 10;
 const STAT_BLOCK_BYTES: u64 = 512;
 const NANOS_PER_SECOND: u32 = 1_000_000_000;
 /// The last byte of a lock range that extends to the end of the file (`OFFSET_MAX` in the kernel).
@@ -67,7 +65,7 @@ pub fn file_attr(attributes: &Attributes) -> FileAttr {
         uid: attributes.uid,
         gid: attributes.gid,
         rdev: attributes.rdev,
-        blksize: if attributes.size == 0 { EMPTY_FILE_BLOCK_BYTES } else { BLOCK_BYTES },
+        blksize: BLOCK_BYTES,
         flags: 0,
     }
 }

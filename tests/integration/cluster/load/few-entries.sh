@@ -26,8 +26,10 @@ for _ in range(200):
 is 200 keelfs read /counter
 note_count "queries: 200 swaps through a mount" "$cost" 0 49
 
-# cp writes to a new file in large blocks, and `keelfs cp` asks nothing about each file.
-is $((512 << 10)) sh -c 'touch mnt1/empty && stat -c %o mnt1/empty'
+# A new file has the usual block size, which GDBM keeps for good, and by which cp finds holes.
+is $((64 << 10)) sh -c 'touch mnt1/empty && stat -c %o mnt1/empty'
+
+# `keelfs cp` asks nothing about each file.
 mkdir -p tree/{a,b,c}/{d,e}
 for file in tree/{a,b,c}/{d,e}/{1..50}; do
     echo "$file" >"$file"
