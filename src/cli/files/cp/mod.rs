@@ -302,6 +302,7 @@ impl Copier<'_> {
             FileKind::File => Ok(TaskOutcome::File { bytes: self.copy_file(task).await? }),
             FileKind::Symlink if self.recursive => {
                 self.copy_link(from, to).await?;
+                self.preserve_link(to, item).await?;
                 Ok(TaskOutcome::File { bytes: 0 })
             }
             kind => {

@@ -18,7 +18,7 @@ use rustix::process::{getegid, geteuid, getgroups};
 use std::fmt::Display;
 use std::fs::Permissions;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::fs::{PermissionsExt, chown, lchown};
 use std::path::Path;
 
 /// `None`: the file lacks that list.
@@ -33,6 +33,29 @@ pub struct Preserved {
     mode: u32,
     atime: Timestamp,
     mtime: Timestamp,
+}
+
+impl Preserved {
+    fn new(source: &FileInfo, acls: Acls) -> Preserved {
+        let is_root = geteuid().is_root();
+        let mut own_groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
+        let is_member = own_groups.any(|group| group.as_raw() == source.gid);
+        Preserved {
+            uid: is_root.then_some(source.uid),
+            gid: (is_root || is_member).then_some(source.gid),
+            acls,
+            // A copy with another owner must not run with the rights of that owner.
+            mode: if is_root { source.mode } else { source.mode & 0o1777 },
+            atime: source.atime,
+            mtime: source.mtime,
+        }
+    }
+
+    fn owner_and_times(&self) -> AttributeChanges {
+        let atime = Some(TimeChange::To(self.atime));
+        let mtime = Some(TimeChange::To(self.mtime));
+        AttributeChanges { uid: self.uid, gid: self.gid, atime, mtime, ..AttributeChanges::default() }
+    }
 }
 
 impl Copier<'_> {
@@ -52,18 +75,25 @@ impl Copier<'_> {
             acls.push((*kind, self.acl(from, *kind).await?));
         }
 
-        let is_root = geteuid().is_root();
-        let mut own_groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
-        let is_member = own_groups.any(|group| group.as_raw() == source.gid);
-        Ok(Some(Preserved {
-            uid: is_root.then_some(source.uid),
-            gid: (is_root || is_member).then_some(source.gid),
-            acls,
-            // A copy with another owner must not run with the rights of that owner.
-            mode: if is_root { source.mode } else { source.mode & 0o1777 },
-            atime: source.atime,
-            mtime: source.mtime,
-        }))
+        Ok(Some(Preserved::new(source, acls)))
+    }
+
+    /// A symbolic link has no mode and no access list of its own. The file to which it leads stays as it is.
+    pub async fn preserve_link(&self, link: &Endpoint, source: &FileInfo) -> ExitResult {
+        if !self.preserve {
+            return Ok(());
+        }
+        let source = Preserved::new(source, Acls::new());
+        match link {
+            Endpoint::Local(path) => {
+                set_local_link(path, &source).context(|| format!("cannot set the attributes of {link}"))
+            }
+            Endpoint::Tree(path) => {
+                let failed = |failure| ExitError::call("set the attributes of", link, &failure);
+                let ino = self.tree.resolve(path).await.map_err(failed)?.ino;
+                self.tree.run(Command::SetAttributes { ino, changes: source.owner_and_times() }).await.map_err(failed)
+            }
+        }
     }
 
     async fn acl(&self, endpoint: &Endpoint, kind: AclKind) -> ExitResult<Option<Bytes>> {
@@ -104,9 +134,7 @@ impl Copier<'_> {
                 self.tree.run(Command::SetAcl { ino, kind, acl, keep_setgid: true }).await?;
             }
         }
-        let atime = Some(TimeChange::To(source.atime));
-        let mtime = Some(TimeChange::To(source.mtime));
-        set(AttributeChanges { mode: Some(source.mode), atime, mtime, ..owner }).await
+        set(AttributeChanges { mode: Some(source.mode), ..source.owner_and_times() }).await
     }
 }
 
@@ -120,11 +148,7 @@ fn local_acl(path: &Path, kind: AclKind) -> io::Result<Option<Bytes>> {
 }
 
 pub fn set_local(path: &Path, source: &Preserved) -> io::Result<()> {
-    match chown(path, source.uid, source.gid) {
-        // As for cp(1), it is no error if a user cannot keep the group, as on a file system without owners.
-        Err(why) if source.uid.is_none() && why.kind() == ErrorKind::PermissionDenied => {}
-        changed => changed?,
-    }
+    allow_other_group(chown(path, source.uid, source.gid), source)?;
     for (kind, acl) in &source.acls {
         match acl {
             Some(acl) => setxattr(path, kind.name(), acl, XattrFlags::empty())?,
@@ -134,7 +158,24 @@ pub fn set_local(path: &Path, source: &Preserved) -> io::Result<()> {
         }
     }
     std::fs::set_permissions(path, Permissions::from_mode(source.mode))?;
+    set_local_times(path, source, AtFlags::empty())
+}
+
+fn set_local_link(path: &Path, source: &Preserved) -> io::Result<()> {
+    allow_other_group(lchown(path, source.uid, source.gid), source)?;
+    set_local_times(path, source, AtFlags::SYMLINK_NOFOLLOW)
+}
+
+/// As for cp(1), it is no error if a user cannot keep the group, as on a file system without owners.
+fn allow_other_group(changed: io::Result<()>, source: &Preserved) -> io::Result<()> {
+    match changed {
+        Err(why) if source.uid.is_none() && why.kind() == ErrorKind::PermissionDenied => Ok(()),
+        changed => changed,
+    }
+}
+
+fn set_local_times(path: &Path, source: &Preserved, flags: AtFlags) -> io::Result<()> {
     let time = |at: Timestamp| Timespec { tv_sec: at.seconds, tv_nsec: at.nanos.into() };
     let times = Timestamps { last_access: time(source.atime), last_modification: time(source.mtime) };
-    Ok(utimensat(CWD, path, &times, AtFlags::empty())?)
+    Ok(utimensat(CWD, path, &times, flags)?)
 }

@@ -95,6 +95,20 @@ for _ in new existing; do
     setfacl -R -m u:38:r mnt1/acl/{lists,again} acl/again
 done
 
+# It keeps the owner and the time of a symbolic link, and changes nothing in the link's target.
+touch aim
+ln -s "$PWD/aim" pointer
+chown -h 33:34 pointer
+touch -h -d @1000000000 pointer
+before=$(stat -c '%u %g %y' aim)
+for _ in new existing; do
+    keelfs cp -rp pointer :/pointer
+    keelfs cp -rp :/pointer :/second-pointer
+    keelfs cp -rp :/second-pointer third-pointer
+    is '33 34 1000000000' stat -c '%u %g %Y' third-pointer
+done
+is "$before" stat -c '%u %g %y' aim
+
 # The copy of a read-only directory is read-only.
 chmod 555 mnt1/acl
 keelfs cp -r :/acl closed
