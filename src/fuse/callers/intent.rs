@@ -5,6 +5,7 @@
 //! mount has the right to trace the thread. It shows them only once the thread sleeps, so the functions here block
 //! while the thread is running.
 
+use super::process::Process;
 use keelfs_base::limits::PATH_BYTES_MAX;
 use keelfs_base::proc;
 use std::fs::File;
@@ -22,10 +23,18 @@ const SYS_RENAMEAT: libc::c_long = 38;
 const RENAMES_32: [libc::c_long; 5] = [38, 302, 329, 353, 382];
 const FTRUNCATES_32: [libc::c_long; 2] = [93, 194];
 
-pub fn may_be_renaming(tid: u32) -> bool {
+/// Whether the thread may be in a rename whose new path ends with this name.
+pub fn may_be_renaming_to(tid: u32, name: &[u8]) -> bool {
+    // For a worker of io_uring, `/proc` shows the call in which the worker was created, or none.
+    if Process::read(tid).is_some_and(|thread| thread.is_io_worker()) {
+        return true;
+    }
+    may_be_renaming(tid) && created_name(tid).is_none_or(|created| created == name)
+}
+
+fn may_be_renaming(tid: u32) -> bool {
     call_number(tid).is_none_or(|call| match call {
-        // The operations of io_uring all look alike.
-        libc::SYS_renameat2 | libc::SYS_io_uring_enter => true,
+        libc::SYS_renameat2 => true,
         #[cfg(target_arch = "x86_64")]
         libc::SYS_rename | libc::SYS_renameat => true,
         #[cfg(target_arch = "aarch64")]

@@ -13,6 +13,8 @@ const TICK: Duration = Duration::from_millis(10);
 /// The SID that this module gives to all threads of the kernel: the process id of `kthreadd`. `/proc` shows 0, which
 /// would mix them up with the processes that init starts without `setsid`.
 const KERNEL_SID: u32 = 2;
+/// From linux/sched.h.
+const PF_IO_WORKER: u32 = 0x10;
 /// The name of a container's cgroup has an id of 64 digits.
 const CGROUP_CHARACTERS_SHOWN: usize = 48;
 
@@ -101,6 +103,11 @@ impl Process {
     /// Whether it is a thread of the kernel that works for anybody, as for loop devices and asynchronous IO.
     pub(crate) fn is_kernel_worker(&self) -> bool {
         self.has_flag(StatFlags::PF_WQ_WORKER)
+    }
+
+    /// Whether it is a thread that the kernel has added to a process, to run the operations of io_uring.
+    pub(crate) fn is_io_worker(&self) -> bool {
+        self.flags & PF_IO_WORKER != 0
     }
 
     fn has_flag(&self, flag: StatFlags) -> bool {

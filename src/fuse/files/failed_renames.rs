@@ -1,29 +1,67 @@
-//! Remembers the files whose rename has failed, so that a file with the condition `replace-if` is not copied instead.
+//! Remembers the renames that have failed under the condition `replace-if`, and the processes that may answer such a
+//! failure with a copy.
 
-use keelfs_fs::Ino;
+use crate::callers::process::Ticks;
+use keelfs_fs::{Ino, Location};
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 
-/// Nothing reports the deletion of a recorded file, so the oldest files are dropped beyond this number.
-const FILES_MAX: usize = 10_000;
+/// Nothing reports that another mount has deleted a source, so the oldest renames are dropped beyond this number.
+const RENAMES_MAX: usize = 1000;
+/// The same for the readers of one source.
+const READERS_MAX: usize = 64;
+
+/// A process, and a time at which it has run. A process that has started later has only reused the id.
+#[derive(Clone, Copy)]
+pub struct Seen {
+    pub pid: u32,
+    pub at: Ticks,
+}
+
+#[derive(Clone)]
+pub struct FailedRename {
+    pub source: Ino,
+    pub target: Location,
+    pub renamer: Seen,
+    /// The processes that have opened the source for reading since the failure.
+    pub readers: Vec<Seen>,
+}
 
 #[derive(Default)]
-pub struct FailedRenames(Mutex<BTreeSet<Ino>>);
+pub struct FailedRenames(Mutex<VecDeque<FailedRename>>);
 
 impl FailedRenames {
-    pub fn insert(&self, ino: Ino) {
-        let mut files = self.0.lock();
-        if files.len() >= FILES_MAX {
-            files.pop_first();
+    pub fn insert(&self, source: Ino, target: Location, renamer: Seen) {
+        let mut renames = self.0.lock();
+        // A program may try the rename again in the middle of its copy.
+        let same = renames.iter_mut().find(|rename| rename.source == source && rename.target == target);
+        if let Some(rename) = same {
+            rename.renamer = renamer;
+            return;
         }
-        files.insert(ino);
+        if renames.len() >= RENAMES_MAX {
+            renames.pop_front();
+        }
+        renames.push_back(FailedRename { source, target, renamer, readers: Vec::new() });
     }
 
-    pub fn contains(&self, ino: Ino) -> bool {
-        self.0.lock().contains(&ino)
+    /// `reader` is called only if the file is the source of a failed rename.
+    pub fn note_reader(&self, file: Ino, reader: impl Fn() -> Seen) {
+        for FailedRename { readers, .. } in self.0.lock().iter_mut().filter(|rename| rename.source == file) {
+            let reader = reader();
+            readers.retain(|other| other.pid != reader.pid);
+            if readers.len() >= READERS_MAX {
+                readers.remove(0);
+            }
+            readers.push(reader);
+        }
     }
 
-    pub fn remove(&self, ino: Ino) {
-        self.0.lock().remove(&ino);
+    pub fn matching(&self, is_wanted: impl Fn(&FailedRename) -> bool) -> Vec<FailedRename> {
+        self.0.lock().iter().filter(|rename| is_wanted(rename)).cloned().collect()
+    }
+
+    pub fn remove(&self, source: Ino) {
+        self.0.lock().retain(|rename| rename.source != source);
     }
 }

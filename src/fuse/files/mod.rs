@@ -15,7 +15,7 @@
 pub mod alias;
 mod closes;
 mod drafts;
-mod failed_renames;
+pub mod failed_renames;
 pub mod failed_writes;
 pub mod handles;
 pub mod overlay;

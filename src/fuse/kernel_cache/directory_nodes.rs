@@ -17,6 +17,9 @@
 //!
 //! The kernel keeps separate attributes for each duplicate, so the mount lets it cache no attributes of a directory
 //! with duplicates. `stat` shows the same inode number for all duplicates.
+//!
+//! A file or a directory also gets a duplicate if a reply must avoid the nodes at its
+//! [shared names](super::shared_names). Of a file, the table here has only the duplicates.
 
 use super::expiring::Expiring;
 use super::inode::Caller;
@@ -103,22 +106,39 @@ pub fn inode_of(INodeNo(id): INodeNo) -> Ino {
     Ino(if id & DUPLICATE == 0 { id } else { id % (1 << INODE_BITS) })
 }
 
+/// The original, and then the duplicates.
+pub fn possible_ids(ino: Ino) -> impl Iterator<Item = INodeNo> {
+    let count = if ino.0 >> INODE_BITS == 0 { DUPLICATES_MAX } else { 0 };
+    let duplicates = (0..count).map(move |number| DUPLICATE | number << INODE_BITS | ino.0);
+    [ino.0].into_iter().chain(duplicates).map(INodeNo)
+}
+
 impl DirectoryNodes {
     /// Choose the node for a reply with this directory, and count that reply.
-    pub fn node_for_reply(&self, ino: Ino, route: Route, caller: Caller) -> INodeNo {
+    pub fn node_for_reply(&self, ino: Ino, route: Route, caller: Caller, avoided: &[INodeNo]) -> INodeNo {
         // The root never moves. Neither do aliases and placeholders, whose numbers need more than `INODE_BITS`.
         if ino == Ino::ROOT || ino.0 >> INODE_BITS != 0 {
             return INodeNo(ino.0);
         }
         let mut table = self.0.lock();
         let id = match route {
-            Route::Name { parent } => table.choose(ino, parent, caller, Duplicates::Allowed),
+            Route::Name { parent } => {
+                let chosen = table.choose(ino, parent, caller, Duplicates::Allowed);
+                table.replace_if_avoided(chosen, parent, avoided)
+            }
             Route::Replay { parent } => table.choose(ino, parent, caller, Duplicates::Forbidden),
             Route::Itself(id) => id,
             Route::Upwards => table.nodes(ino).last().map_or(INodeNo(ino.0), |node| node.id),
         };
         table.get_or_add(id).lookups += 1;
         id
+    }
+
+    /// Count a reply with this node of a file.
+    pub fn count_file_reply(&self, id: INodeNo) {
+        if id.0 & DUPLICATE != 0 {
+            self.0.lock().get_or_add(id).lookups += 1;
+        }
     }
 
     /// If the kernel was moving a node for the thread, a request `about` that node shows that the move has succeeded.
@@ -160,10 +180,9 @@ impl DirectoryNodes {
 
     /// All ids by which the kernel may know an inode.
     pub fn ids(&self, ino: Ino) -> Vec<INodeNo> {
-        match self.0.lock().nodes(ino) {
-            [] => vec![INodeNo(ino.0)],
-            nodes => nodes.iter().map(|node| node.id).collect(),
-        }
+        let table = self.0.lock();
+        let duplicates = table.nodes(ino).iter().map(|node| node.id).filter(|id| id.0 != ino.0);
+        [INodeNo(ino.0)].into_iter().chain(duplicates).collect()
     }
 }
 
@@ -186,7 +205,7 @@ impl NodeTable {
         let must_avoid_move = self.would_fail_move(node.id, parent, caller) || self.is_in_duplicate_of(ino, parent);
         if must_avoid_move
             && duplicates == Duplicates::Allowed
-            && let Some(duplicate) = self.unused_id(ino)
+            && let Some(duplicate) = self.unused_id(ino, &[])
         {
             self.place(duplicate, parent);
             return duplicate;
@@ -202,6 +221,16 @@ impl NodeTable {
             self.expect_retry(caller.tid);
         }
         node.id
+    }
+
+    fn replace_if_avoided(&mut self, id: INodeNo, parent: INodeNo, avoided: &[INodeNo]) -> INodeNo {
+        // No rename can hold a node that the kernel has forgotten.
+        let is_avoided = avoided.contains(&id) && self.get_or_add(id).lookups > 0;
+        if is_avoided && let Some(duplicate) = self.unused_id(inode_of(id), avoided) {
+            self.place(duplicate, parent);
+            return duplicate;
+        }
+        id
     }
 
     /// Whether a move of the node to `parent` could make the caller's system call fail for good.
@@ -263,9 +292,7 @@ impl NodeTable {
     }
 
     /// `None`: the directory has too many duplicates.
-    fn unused_id(&self, ino: Ino) -> Option<INodeNo> {
-        let duplicates = (0..DUPLICATES_MAX).map(|number| DUPLICATE | number << INODE_BITS | ino.0);
-        let mut ids = [ino.0].into_iter().chain(duplicates).map(INodeNo);
-        ids.find(|id| self.nodes(ino).iter().all(|node| node.id != *id))
+    fn unused_id(&self, ino: Ino, avoided: &[INodeNo]) -> Option<INodeNo> {
+        possible_ids(ino).find(|id| !avoided.contains(id) && self.nodes(ino).iter().all(|node| node.id != *id))
     }
 }

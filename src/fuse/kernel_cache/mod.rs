@@ -24,6 +24,7 @@ pub mod notifier;
 pub mod readers;
 pub mod refresher;
 pub mod rename_sources;
+pub mod shared_names;
 pub mod times;
 
 use crate::mount::options::MountOptions;

@@ -35,21 +35,29 @@ pub struct Notifier {
 impl Notifier {
     /// Drop the cached attributes and ACLs of an inode. Returns `false` if the kernel does not know the inode.
     pub fn drop_attributes(&self, ino: Ino) -> bool {
-        self.invalidate(ino, KEEP_PAGES) != Err(Errno::NOENT)
+        let mut is_known = false;
+        for node in self.nodes(ino) {
+            is_known |= self.invalidate(node, KEEP_PAGES) != Err(Errno::NOENT);
+        }
+        is_known
     }
 
     /// Drop the attributes of a file, and its pages from this offset on. Blocks until the pages that are being read
     /// have arrived, and the dirty ones are written back.
     pub fn drop_pages(&self, ino: Ino, offset: u64) {
-        // An error means that the kernel has forgotten the file, or that the mount has ended.
-        let _ = self.invalidate(ino, offset);
+        for node in self.nodes(ino) {
+            // An error means that the kernel has forgotten the node, or that the mount has ended.
+            let _ = self.invalidate(node, offset);
+        }
     }
 
-    fn invalidate(&self, ino: Ino, offset: u64) -> Result<usize, Errno> {
-        // One id is enough: the kernel never caches the attributes of a directory with several ids.
-        let node = if ino == self.root.ino() { INodeNo::ROOT.0 } else { ino.0 };
+    fn nodes(&self, ino: Ino) -> Vec<INodeNo> {
+        if ino == self.root.ino() { vec![INodeNo::ROOT] } else { self.directory_nodes.ids(ino) }
+    }
+
+    fn invalidate(&self, node: INodeNo, offset: u64) -> Result<usize, Errno> {
         // `struct fuse_notify_inval_inode_out`: the node, the offset, and the length. The length 0 means up to the end.
-        self.send(NOTIFY_INVAL_INODE, &[node, offset, 0].map(u64::to_ne_bytes).concat())
+        self.send(NOTIFY_INVAL_INODE, &[node.0, offset, 0].map(u64::to_ne_bytes).concat())
     }
 
     /// Tell the kernel that a file has at least this size. May block until a page that is being read has arrived.
@@ -58,10 +66,15 @@ impl Notifier {
     /// with a null pointer as the data. The kernel raises the size first. It then locks the first page of the range,
     /// fails to read the data, and leaves the page unchanged.
     pub fn extend(&self, ino: Ino, size: u64) {
+        for node in self.nodes(ino) {
+            self.extend_node(node, size);
+        }
+    }
+
+    fn extend_node(&self, node: INodeNo, size: u64) {
         let length = size.min(STORE_BYTES_MAX) as usize;
-        // `struct fuse_notify_store_out`: the node, the offset, the length, and padding. The node id of a file is
-        // always its inode number.
-        let mut body = [ino.0, size - length as u64].map(u64::to_ne_bytes).concat();
+        // `struct fuse_notify_store_out`: the node, the offset, the length, and padding.
+        let mut body = [node.0, size - length as u64].map(u64::to_ne_bytes).concat();
         body.extend([length as u32, 0].into_iter().flat_map(u32::to_ne_bytes));
         let mut message = [header(NOTIFY_STORE, body.len() + length), body].concat();
         let parts = [

@@ -47,8 +47,7 @@ impl Mounted {
 
     fn record_reply(&self, query: &Query, attributes: &Attributes, caller: Caller) -> KernelCopy {
         let ino = attributes.ino;
-        let is_moved_directory = !self.kernel.directory_nodes().has_one_stable_node(ino);
-        if is_moved_directory {
+        if !self.kernel.directory_nodes().has_one_stable_node(ino) {
             return KernelCopy::Uncertain;
         }
 

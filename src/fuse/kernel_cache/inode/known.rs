@@ -2,7 +2,8 @@
 
 use super::replies::{Replies, Unprocessed};
 use crate::kernel_cache::readers::Readers;
-use keelfs_fs::{Attributes, FileKind, Location, LogIndex, Timestamp};
+use crate::kernel_cache::shared_names::SharedNames;
+use keelfs_fs::{Attributes, FileKind, LogIndex, Timestamp};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -109,8 +110,8 @@ pub(super) struct NameUse {
     pub(super) last_lookup: Option<u64>,
     /// When the inode was last renamed, or found under another name.
     pub(super) moved: Option<Instant>,
-    /// A name under which any thread may have found the inode, and when the kernel last got that name.
-    pub(super) shared: Option<Box<(Location, Instant)>>,
+    /// `None`: no name was shared so far.
+    pub(super) shared: Option<Box<SharedNames>>,
 }
 
 /// The *decisive* attributes: those on which the kernel bases its own decisions, such as permission checks and

@@ -3,7 +3,8 @@
 
 use super::known::{DecisiveAttributes, KernelInode};
 use super::replies::Caller;
-use crate::kernel_cache::times::LATE_TIME;
+use crate::kernel_cache::shared_names::SharedNames;
+use fuser::INodeNo;
 use keelfs_fs::Location;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -52,26 +53,13 @@ impl KernelInode {
         self.name.moved = Some(self.now);
     }
 
-    /// Record that any thread may find the inode at this name, and take it for the source of a rename.
-    pub fn share_name(&mut self, at: &Location) {
-        self.name.shared = Some(Box::new((at.clone(), self.now)));
+    /// Record that any thread may find this node at this name, and take it for the source of a rename.
+    pub fn share_name(&mut self, at: Location, node: INodeNo, is_cached: bool, caller: Caller) {
+        self.name.shared.get_or_insert_default().note(at, node, is_cached, caller);
     }
 
-    /// The shared name, if the caller may have used it in its present system call.
-    pub fn shared_name(&self, caller: Caller) -> Option<Location> {
-        let (at, shared) = self.name.shared.as_deref()?;
-        (caller.arrived < *shared + LATE_TIME).then(|| at.clone())
-    }
-
-    /// This mount has renamed the inode. A cached name keeps its remaining cache time.
-    pub fn move_shared_name(&mut self, to: &Location) {
-        if let Some((at, _)) = self.name.shared.as_deref_mut() {
-            *at = to.clone();
-        }
-    }
-
-    pub fn unshare_name(&mut self) {
-        self.name.shared = None;
+    pub fn shared_names(&mut self) -> Option<&mut SharedNames> {
+        self.name.shared.as_deref_mut()
     }
 
     pub(super) fn has_moved_lately(&self) -> bool {

@@ -1,37 +1,32 @@
-//! Keeps a program from bypassing the condition `replace-if` by a copy.
+//! Keeps a program's answer to a failed rename from bypassing the condition `replace-if`.
 //!
-//! When a rename fails, Python's `shutil.move` and other tools copy the source over the target. That would overwrite
-//! the very update that the condition protects. So after its rename has failed, a file with a condition cannot be
-//! opened for reading on this mount, until the program sets the condition again or removes it.
+//! Many libraries have a fallback for a failed rename, which would destroy the very update that the condition protects:
+//!
+//! * Python's `shutil.move` and Perl's `move` copy the source over the target.
+//! * If that copy fails too, Perl removes a target that has changed meanwhile.
+//! * Java's `Files.move` with `REPLACE_EXISTING` removes the target, and renames again.
+//!
+//! So the process whose rename has failed cannot remove the target. A *copier*, any process that has since opened the
+//! source for reading, cannot write, create or replace the target either. Both rules end when the condition is set
+//! again or removed, or the source is deleted. The source itself stays usable: Java opens it to set its attributes.
 
+use crate::callers::UNKNOWN_THREAD;
+use crate::callers::process::{Process, Ticks};
+use crate::files::failed_renames::{FailedRename, Seen};
 use crate::operations::call::Call;
 use bytes::Bytes;
 use fuser::Errno;
-use keelfs_fs::Ino;
+use keelfs_base::proc;
 use keelfs_fs::syntax::{self, Virtual};
+use keelfs_fs::{FileKind, Ino, Location};
 use keelfs_proxy::ask;
 use std::ffi::OsStr;
 
 impl Call {
-    /// `EBUSY` if this open may be the start of a copy that replaces a conditional rename.
-    pub(super) async fn check_not_copying(&self, ino: Ino, flags: i32) -> Result<(), Errno> {
-        let failed_renames = self.mounted.files.failed_renames();
-        // An open for writing stays possible: a program may write the file anew for its next try.
-        if flags & libc::O_ACCMODE != libc::O_RDONLY || !failed_renames.contains(ino) {
-            return Ok(());
-        }
-        match self.ask(ask::xattr(ino, Bytes::from_static(b"user.keelfs.replace-if"))).await {
-            Err(Errno::NO_XATTR) => {
-                failed_renames.remove(ino);
-                Ok(())
-            }
-            Err(errno) => Err(errno),
-            Ok(_) => {
-                let message = "cannot open a file for reading whose rename with keelfs.replace-if has failed, because a \
-                               copy would bypass the condition: set that attribute again, or remove it";
-                self.mounted.warnings.warn("replace-if", message);
-                Err(Errno::EBUSY)
-            }
+    /// Whatever the error was, the program may now try its fallback.
+    pub(super) async fn note_failed_rename(&self, source: Ino, target: Location) {
+        if self.has_condition(source).await != Ok(false) {
+            self.mounted.files.failed_renames().insert(source, target, self.process());
         }
     }
 
@@ -40,5 +35,107 @@ impl Call {
         if syntax::virtual_name(name.as_encoded_bytes()).and_then(Virtual::named) == Some(Virtual::ReplaceIf) {
             self.mounted.files.failed_renames().remove(ino);
         }
+    }
+
+    /// `EBUSY` if a copier opens its target for writing.
+    pub(super) async fn check_open_keeps_target(&self, ino: Ino, flags: i32) -> Result<(), Errno> {
+        let failed_renames = self.mounted.files.failed_renames();
+        let access = flags & libc::O_ACCMODE;
+        if access != libc::O_WRONLY {
+            failed_renames.note_reader(ino, || self.process());
+        }
+        if access == libc::O_RDONLY {
+            return Ok(());
+        }
+        for rename in failed_renames.matching(|rename| rename.source != ino && !rename.readers.is_empty()) {
+            // Boxed: most requests do not need this future.
+            Box::pin(self.check_not_copying_to(ino, &rename)).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_not_copying_to(&self, ino: Ino, rename: &FailedRename) -> Result<(), Errno> {
+        let is_refused = self.is_among(&rename.readers).await && self.may_be_found_at(ino, &rename.target).await?;
+        if is_refused { self.refuse_if_conditional(rename.source).await } else { Ok(()) }
+    }
+
+    /// `EBUSY` if a copier gives the name of its target to a file without a condition. `None`: the file is new.
+    pub(super) async fn check_new_name_keeps_target(&self, at: &Location, file: Option<Ino>) -> Result<(), Errno> {
+        for rename in self.mounted.files.failed_renames().matching(|rename| rename.target == *at) {
+            Box::pin(self.check_not_naming_copy(file, &rename)).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_not_naming_copy(&self, file: Option<Ino>, rename: &FailedRename) -> Result<(), Errno> {
+        if !self.is_among(&rename.readers).await {
+            return Ok(());
+        }
+        match file {
+            Some(file) if self.has_condition(file).await? => Ok(()),
+            _ => self.refuse_if_conditional(rename.source).await,
+        }
+    }
+
+    /// `EBUSY` if the caller's rename to this name has failed, or if the caller is a copier.
+    pub(super) async fn check_removal_keeps_target(&self, at: &Location) -> Result<(), Errno> {
+        for rename in self.mounted.files.failed_renames().matching(|rename| rename.target == *at) {
+            let processes: Vec<Seen> = rename.readers.into_iter().chain([rename.renamer]).collect();
+            if Box::pin(self.is_among(&processes)).await {
+                Box::pin(self.refuse_if_conditional(rename.source)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The request to open a file has no name. Whether the kernel may have reached this file through `name`.
+    async fn may_be_found_at(&self, ino: Ino, name: &Location) -> Result<bool, Errno> {
+        match self.ask_for_change(ask::lookup(name.parent, name.name.clone())).await {
+            Ok(found) if found.ino == ino || found.kind == FileKind::Symlink => Ok(true),
+            // The file may have been replaced since the kernel's lookup. A copy into it would seem to succeed.
+            Ok(_) | Err(Errno::ENOENT | Errno::ESTALE) => {
+                Ok(self.ask_for_change(ask::attributes(ino)).await?.nlink == 0)
+            }
+            Err(errno) => Err(errno),
+        }
+    }
+
+    async fn refuse_if_conditional(&self, source: Ino) -> Result<(), Errno> {
+        if !self.has_condition(source).await? {
+            self.mounted.files.failed_renames().remove(source);
+            return Ok(());
+        }
+        let message = "cannot overwrite or remove the target of a rename that has failed under keelfs.replace-if, \
+                       because that would bypass the condition: first set that attribute of the source again, or \
+                       delete the source";
+        self.mounted.warnings.warn("replace-if", message);
+        Err(Errno::EBUSY)
+    }
+
+    /// A deleted file has none.
+    async fn has_condition(&self, ino: Ino) -> Result<bool, Errno> {
+        let found = async {
+            self.ask_for_change(ask::xattr(ino, Bytes::from_static(b"user.keelfs.replace-if"))).await?;
+            self.ask_for_change(ask::attributes(ino)).await
+        };
+        match found.await {
+            Err(Errno::NO_XATTR | Errno::ESTALE) => Ok(false),
+            found => Ok(found?.nlink > 0),
+        }
+    }
+
+    /// Go and Node.js change the thread between two calls, so a thread is not enough. All callers that `/proc` does not
+    /// show count as one process.
+    fn process(&self) -> Seen {
+        Seen { pid: proc::process_of(self.tid).unwrap_or(UNKNOWN_THREAD), at: Ticks::now() }
+    }
+
+    async fn is_among(&self, processes: &[Seen]) -> bool {
+        let pid = self.process().pid;
+        let Some(seen) = processes.iter().filter(|seen| seen.pid == pid).map(|seen| seen.at).max() else {
+            return false;
+        };
+        let has_reused_id = move || Process::read(pid).is_some_and(|process| process.started > seen);
+        !tokio::task::spawn_blocking(has_reused_id).await.unwrap_or(false)
     }
 }

@@ -4,7 +4,7 @@ use crate::files::handles::LookupGuard;
 use crate::kernel_cache::inode::{Caller, Purpose};
 use crate::operations::call::Call;
 use crate::operations::paths::ChangedName;
-use fuser::Errno;
+use fuser::{Errno, INodeNo};
 use keelfs_fs::{Attributes, Ino, Location, Query};
 
 pub struct Entry {
@@ -15,7 +15,15 @@ pub struct Entry {
     pub lookup: LookupGuard,
     /// See [`Call::try_grant_name`].
     pub may_cache_name: bool,
+    /// `None`: the reply is not that to a lookup by name.
+    pub found_at: Option<FoundAt>,
     pub caller: Caller,
+}
+
+pub struct FoundAt {
+    pub at: Location,
+    /// The kernel may hold these nodes of the inode as the [source of a rename](super::same_inode).
+    pub avoided_nodes: Vec<INodeNo>,
 }
 
 impl Call {
@@ -29,6 +37,7 @@ impl Call {
             query: None,
             lookup,
             may_cache_name: false,
+            found_at: None,
             caller: self.caller(),
         })
     }

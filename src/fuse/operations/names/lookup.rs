@@ -1,6 +1,6 @@
 //! Looks up a name in a directory, and decides what the kernel may cache of the result.
 
-use super::entry::Entry;
+use super::entry::{Entry, FoundAt};
 use crate::abi::translate;
 use crate::files::alias::{SNAPSHOTS, is_alias};
 use crate::kernel_cache::rename_sources::Source;
@@ -49,8 +49,8 @@ impl Call {
                 if found.kind != FileKind::Directory && self.mounted.siblings.is_some() {
                     Box::pin(self.check_moved_directory(parent)).await?;
                 }
-                self.check_not_source(&at, &found, previous).await?;
-                self.found_entry(at, found, query).await.map(Some)
+                let avoided_nodes = self.check_not_source(&at, &found, previous).await?;
+                self.found_entry(FoundAt { at, avoided_nodes }, found, query).await.map(Some)
             }
             Err(Errno::ENOENT) if at.name.as_bytes() == SNAPSHOTS => {
                 Box::pin(self.lookup_snapshots_directory(parent)).await.map(Some)
@@ -63,20 +63,21 @@ impl Call {
         }
     }
 
-    async fn found_entry(&self, at: Location, found: Attributes, query: Query) -> Result<Entry, Errno> {
-        self.record_name_for_locks(found.ino, &at);
+    async fn found_entry(&self, found_at: FoundAt, found: Attributes, query: Query) -> Result<Entry, Errno> {
+        let at = &found_at.at;
+        self.record_name_for_locks(found.ino, at);
         if found.kind == FileKind::Directory {
-            self.mounted.files.recent_names().note_directory(found.ino, &at);
+            self.mounted.files.recent_names().note_directory(found.ino, at);
         }
         let entry = self.entry(found).await?;
         let may_cache_name = self.try_grant_name(at.clone(), &found).await;
-        self.note_possible_source(Source { ino: found.ino, at }, may_cache_name);
+        self.note_possible_source(Source { ino: found.ino, at: at.clone() });
 
         // With several threads, the only sure proof that the caller has processed this reply is its next request. To
         // force one, the kernel may not cache the attributes, which the caller needs to continue its path.
         let must_force_request = may_cache_name && self.has_several_threads();
         let cacheable_query = if must_force_request { None } else { Some(query) };
-        Ok(Entry { query: cacheable_query, may_cache_name, ..entry })
+        Ok(Entry { query: cacheable_query, may_cache_name, found_at: Some(found_at), ..entry })
     }
 
     pub async fn lookup_and_prefetch(&self, parent: Ino, query: &Query) -> Result<Answer, Errno> {

@@ -25,7 +25,7 @@ mod remove;
 mod rename;
 mod same_inode;
 
-pub use entry::Entry;
+pub use entry::{Entry, FoundAt};
 pub use open::{Created, Opened};
 pub use remove::Removal;
 pub use rename::RenameNodes;

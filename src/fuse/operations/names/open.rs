@@ -32,7 +32,7 @@ impl Call {
     /// If another client has changed the permissions, the kernel may have used the old ones, so the mount checks them
     /// again.
     pub async fn open_checked(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
-        self.check_not_copying(ino, flags).await?;
+        self.check_open_keeps_target(ino, flags).await?;
         let opened = self.open(ino, flags).await?;
         // Recording the attributes reveals whether the permissions have changed.
         self.inodes().with(ino, |inode| inode.note_attributes(&opened.attributes));
@@ -68,6 +68,7 @@ impl Call {
 
     pub async fn create(&self, parent: Ino, name: &OsStr, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
         let location = translate::location(parent, name)?;
+        self.check_new_name_keeps_target(&location, None).await?;
         let CreateMode { mode, umask } = mode;
         let make = Command::Make { parent, name: location.name.clone(), node: NewNode::File, mode, umask };
         match self.try_submit(make).await {

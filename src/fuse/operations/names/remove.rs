@@ -23,6 +23,7 @@ impl Call {
         if removal == Removal::Directory && self.mounted.siblings.is_some() {
             Box::pin(self.check_moved_directory(parent)).await?;
         }
+        self.check_removal_keeps_target(&location).await?;
         let mut freshness = Freshness::Nearest;
         loop {
             let seen = self.find(&location, freshness).await?;
@@ -34,10 +35,19 @@ impl Call {
                 }
                 Err(failure) => return Err(of_failure(&failure, CallKind::Change)),
                 Ok(_) => {
+                    self.record_removal(&seen, &location);
                     self.update_name_grants(&[ChangedName::Dropped(&location)]).await;
                     return Ok(());
                 }
             }
+        }
+    }
+
+    /// `removed`: the inode as it was before it lost the name.
+    pub(super) fn record_removal(&self, removed: &Attributes, at: &Location) {
+        self.inodes().and_then(removed.ino, |inode| inode.shared_names().map(|names| names.note_removal(at)));
+        if removed.nlink == 1 {
+            self.mounted.files.failed_renames().remove(removed.ino);
         }
     }
 

@@ -45,11 +45,14 @@ impl Call {
         options: RenameOptions,
         nodes: RenameNodes,
     ) -> Result<(), Errno> {
+        self.check_removal_keeps_target(&from).await?;
         let mut source = None;
-        let renamed = self.rename_until_unraced(from, to, options, nodes, &mut source).await;
-        // Whatever the error is, the program may now copy the file instead (see `condition`).
-        if let (Err(_), Some(source)) = (renamed, source) {
-            self.mounted.files.failed_renames().insert(source);
+        let renamed = self.rename_until_unraced(from, to.clone(), options, nodes, &mut source).await;
+        match (renamed, source) {
+            (Ok(()), Some(source)) => self.mounted.files.failed_renames().remove(source),
+            // Boxed: most requests do not need this future.
+            (Err(_), Some(source)) => Box::pin(self.note_failed_rename(source, to)).await,
+            (_, None) => {}
         }
         renamed
     }
@@ -67,6 +70,7 @@ impl Call {
         loop {
             let moved = self.find(&from, freshness).await?;
             *source = Some(moved.ino);
+            self.check_new_name_keeps_target(&to, Some(moved.ino)).await?;
             let target = self.find_target(&to, options, freshness).await?;
             self.check_remove(from.parent, &moved).await?;
             if let Target::Replaced(found) | Target::Exchanged(found) = &target {
@@ -144,9 +148,12 @@ impl Call {
         moved: Ino,
         target: &Target,
     ) {
-        self.record_move(moved, to, nodes);
+        self.record_move(moved, from, to, nodes);
+        if let Target::Replaced(replaced) = target {
+            self.record_removal(replaced, to);
+        }
         let target_name = if let Target::Exchanged(other) = target {
-            self.record_move(other.ino, from, RenameNodes { from: nodes.to, to: nodes.from });
+            self.record_move(other.ino, to, from, RenameNodes { from: nodes.to, to: nodes.from });
             ChangedName::Moved { from: to, to: from }
         } else {
             ChangedName::Dropped(to)
@@ -154,11 +161,13 @@ impl Call {
         self.update_name_grants(&[ChangedName::Moved { from, to }, target_name]).await;
     }
 
-    fn record_move(&self, ino: Ino, to: &Location, nodes: RenameNodes) {
+    fn record_move(&self, ino: Ino, from: &Location, to: &Location, nodes: RenameNodes) {
         self.mounted.kernel.directory_nodes().note_rename(ino, nodes.from, nodes.to);
         self.inodes().with(ino, |inode| {
             inode.note_move();
-            inode.move_shared_name(to);
+            if let Some(names) = inode.shared_names() {
+                names.note_rename(from, to);
+            }
         });
         self.mounted.files.drafts().note_rename(ino);
         // A program may open the new name without a lookup.

@@ -1,66 +1,113 @@
 //! Keeps the kernel from taking the source and the target of a rename for the same file.
 //!
-//! The kernel looks up the source, and then the target. If both lead to one inode, it reports success without sending
+//! The kernel looks up the source, and then the target. If both lead to one node, it reports success without sending
 //! the rename, as rename(2) specifies for two hard links. So two workers could both claim one job:
 //!
 //! 1. A thread on this mount renames `queue/7` to `work/7`. The kernel finds inode 12 at `queue/7`.
 //! 2. Another mount makes the same rename.
 //! 3. The kernel finds inode 12 at `work/7` too.
 //!
-//! The mount answers the lookup in step 3 with `ESTALE`. The kernel then starts the rename again, once, and finds no
-//! source. This may also hit a rename whose target has just had another name. That rename succeeds at its second try.
+//! The reply to the lookup in step 3 depends on the caller:
+//!
+//! * A thread with an id gets `ESTALE`, unless `/proc` shows that it is not renaming. The kernel then starts the call
+//!   again, once, and a rename finds no source. Any other call succeeds at its second try, because the mount sees this
+//!   thread start again.
+//! * Hidden callers cannot be told apart, so `ESTALE` could hit both tries of a reader. They get the inode with
+//!   [another node id](crate::kernel_cache::directory_nodes) instead. The kernel then sends the rename, and the cluster
+//!   refuses it. The price is that programs which already use the old node do not share its cached pages and watches.
 
 use crate::callers::{UNKNOWN_THREAD, intent};
 use crate::kernel_cache::rename_sources::{Lookups, Source};
+use crate::kernel_cache::shared_names::SharedName;
 use crate::operations::call::Call;
-use fuser::Errno;
+use fuser::{Errno, INodeNo};
 use keelfs_fs::{Attributes, FileKind, Location};
 use keelfs_proxy::ask;
 
+/// How often two names are looked up in turn, to tell hard links to a changing file from a file that keeps moving.
+const LINK_LOOKUPS_MAX: usize = 8;
+
 impl Call {
-    pub(super) fn note_possible_source(&self, source: Source, is_cached: bool) {
-        // Any thread can use a cached name without a lookup, and the threads without an id cannot be told apart.
-        if is_cached || self.tid == UNKNOWN_THREAD {
-            self.inodes().with(source.ino, |inode| inode.share_name(&source.at));
+    pub(super) fn note_possible_source(&self, source: Source) {
+        if self.tid != UNKNOWN_THREAD {
+            self.mounted.kernel.rename_sources().note(self.tid, source);
         }
-        self.mounted.kernel.rename_sources().note(self.tid, source);
     }
 
-    /// `ESTALE` if the caller may be renaming the inode that it has `found`, from a name that the inode has lost.
+    /// The caller may be renaming the inode that it has `found`, from a name that the inode has lost. Fails with
+    /// `ESTALE`, or returns the nodes that the reply must avoid.
     pub(super) async fn check_not_source(
         &self,
         at: &Location,
         found: &Attributes,
         previous: Option<Lookups>,
-    ) -> Result<(), Errno> {
+    ) -> Result<Vec<INodeNo>, Errno> {
         let ino = found.ino;
-        let looked_up = previous.and_then(|lookups| lookups.name_of(ino, at));
-        let shared = || self.inodes().and_then(ino, |inode| inode.shared_name(self.caller()));
-        let Some(from) = looked_up.or_else(shared).filter(|from| from != at) else { return Ok(()) };
-
-        // For a directory in another parent, the kernel starts again by itself (see `directory_nodes`).
-        let is_noticed_by_kernel = found.kind == FileKind::Directory && from.parent != at.parent;
-        if is_noticed_by_kernel {
-            return Ok(());
+        let shared =
+            self.inodes().and_then(ino, |inode| Some(inode.shared_names()?.possible_sources(at, self.caller())));
+        let shared = shared.unwrap_or_default();
+        // Boxed: most requests do not need these futures.
+        if self.tid == UNKNOWN_THREAD && !shared.is_empty() {
+            return Ok(Box::pin(self.nodes_at_lost_names(shared, at, found)).await);
         }
-        // Boxed: most requests do not need this future.
-        Box::pin(self.restart_if_moved(Source { ino, at: from }, at)).await
+
+        let looked_up = previous.and_then(|lookups| lookups.name_of(ino, at));
+        let cached = || shared.into_iter().rfind(|name| name.is_cached).map(|name| name.at);
+        if let Some(from) = looked_up.or_else(cached).filter(|from| from != at) {
+            Box::pin(self.restart_if_moved(from, at, found)).await?;
+        }
+        Ok(Vec::new())
     }
 
-    async fn restart_if_moved(&self, source: Source, target: &Location) -> Result<(), Errno> {
-        let at_source = self.ask(ask::lookup(source.at.parent, source.at.name.clone())).await;
-        let is_hard_link = at_source.is_ok_and(|found| found.ino == source.ino);
+    async fn nodes_at_lost_names(&self, sources: Vec<SharedName>, at: &Location, found: &Attributes) -> Vec<INodeNo> {
+        let mut nodes = Vec::new();
+        for source in sources {
+            if self.may_skip_rename(&source.at, at, found).await {
+                self.inodes().and_then(found.ino, |inode| {
+                    inode.shared_names().map(|names| names.keep_for_repeated_lookup(&source))
+                });
+                nodes.push(source.node);
+            }
+        }
+        nodes
+    }
+
+    async fn restart_if_moved(&self, from: Location, target: &Location, found: &Attributes) -> Result<(), Errno> {
         // Some other calls, such as `inotify_add_watch`, would pass `ESTALE` on to the program.
-        if is_hard_link || !self.may_be_renaming_to(target).await {
+        if !self.may_skip_rename(&from, target, found).await || !self.may_be_renaming_to(target).await {
             return Ok(());
         }
 
         // If the kernel had a file at the target, it ignores this error, and repeats only the lookup. That must fail
         // too, so the source stays recorded for the caller until its rename really starts again.
-        self.inodes().with(source.ino, |inode| inode.unshare_name());
-        self.mounted.kernel.rename_sources().note(self.tid, source);
+        self.inodes().and_then(found.ino, |inode| inode.shared_names().map(|names| names.note_not_cached()));
+        self.mounted.kernel.rename_sources().note(self.tid, Source { ino: found.ino, at: from });
         self.mounted.kernel.expect_restart(target.parent, self.proxy().has_lease());
         Err(Errno::ESTALE)
+    }
+
+    /// Whether the kernel would wrongly report success for this rename, if it has the `found` inode at both names.
+    async fn may_skip_rename(&self, from: &Location, to: &Location, found: &Attributes) -> bool {
+        if found.kind == FileKind::Directory {
+            // For a directory in another parent, the kernel starts again by itself (see `directory_nodes`).
+            return from.parent == to.parent;
+        }
+        found.nlink <= 1 || !self.has_both_names(from, to, found).await
+    }
+
+    /// One lookup of `from` does not show this, because the file may have returned there since it was `found` at `to`.
+    /// But each rename changes the inode, so two lookups with the same `change` have seen the same names.
+    async fn has_both_names(&self, from: &Location, to: &Location, found: &Attributes) -> bool {
+        let mut change = found.change;
+        for at in [from, to].into_iter().cycle().take(LINK_LOOKUPS_MAX) {
+            let answer = self.ask(ask::lookup(at.parent, at.name.clone())).await;
+            let Some(seen) = answer.ok().filter(|seen| seen.ino == found.ino) else { return false };
+            if seen.change == change {
+                break;
+            }
+            change = seen.change;
+        }
+        true
     }
 
     async fn may_be_renaming_to(&self, target: &Location) -> bool {
@@ -71,7 +118,6 @@ impl Call {
         }
         // The kernel starts again only once, and the lookup of the source must not use that up.
         let name = target.name.clone();
-        let may_be_target = move || intent::created_name(tid).is_none_or(|created| created == name.as_bytes());
-        tokio::task::spawn_blocking(move || intent::may_be_renaming(tid) && may_be_target()).await.unwrap_or(true)
+        tokio::task::spawn_blocking(move || intent::may_be_renaming_to(tid, name.as_bytes())).await.unwrap_or(true)
     }
 }

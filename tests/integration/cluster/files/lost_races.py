@@ -1,4 +1,4 @@
-"""The scenes of lost_races.rs. The argument names one of them."""
+"""The scenes of lost_races.rs. The first argument names one of them, and a second one replaces the mount `mnt1`."""
 
 import ctypes
 import errno
@@ -7,13 +7,16 @@ import os
 import platform
 import shutil
 import struct
+import subprocess
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-HERE, THERE = Path("mnt1"), Path("mnt2")
+from uring import Ring
+
+HERE, THERE = Path(sys.argv[2] if sys.argv[2:] else "mnt1"), Path("mnt2")
 PATIENCE = 120
 ROUNDS = 150
 
@@ -26,22 +29,22 @@ def error_of(call, *arguments):
     return None
 
 
-def race(source, target):
+def race(source, target, rename_here=os.rename):
     start = threading.Barrier(2)
 
-    def claim(mount):
+    def claim(mount, rename):
         start.wait()
-        return error_of(os.rename, mount / source, mount / target)
+        return error_of(rename, mount / source, mount / target)
 
     with ThreadPoolExecutor(2) as pool:
-        errors = set(pool.map(claim, [HERE, THERE]))
+        errors = set(pool.map(claim, [HERE, THERE], [rename_here, os.rename]))
     assert errors == {None, errno.ENOENT}, (source, target, errors)
 
 
-def renames():
+def claim_jobs(rounds):
     (HERE / "queue").mkdir()
     (HERE / "work").mkdir()
-    for job in range(ROUNDS):
+    for job in range(rounds):
         (HERE / f"queue/{job}").touch()
         race(f"queue/{job}", f"work/{job}")
         # Both kernels know a file at the target.
@@ -56,6 +59,10 @@ def renames():
     # Two hard links still make a rename without an effect.
     (HERE / "work/0").rename(HERE / "work/link-0")
     assert (HERE / "work/0").exists()
+
+
+def renames():
+    claim_jobs(ROUNDS)
 
     # Source and target have both just had other names, which the kernel has cached. That is no race.
     for job in range(5):
@@ -78,25 +85,146 @@ def renames():
         Path("new").rename(f"mine-{job}")
 
 
+def renames_by_io_uring():
+    try:
+        ring = Ring()
+    except OSError as error:
+        assert error.errno in (errno.ENOSYS, errno.EPERM)
+        print("this machine forbids io_uring")
+        return
+    for job in range(ROUNDS // 3):
+        (HERE / "job").touch()
+        race("job", f"done-{job}", ring.rename)
+
+
+def lock_by_rename():
+    """The file keeps returning to the name at which a loser has found it."""
+    (HERE / "free").touch()
+    holders, turns = [], []
+
+    def work(mount):
+        while len(turns) < ROUNDS:
+            error = error_of(os.rename, mount / "free", mount / "taken")
+            if error:
+                assert error in (errno.ENOENT, errno.ESTALE)
+                continue
+            holders.append(mount)
+            turns.append(len(holders))
+            holders.pop()
+            turns.append(error_of(os.rename, mount / "taken", mount / "free") or 1)
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(work, [HERE, THERE] * 2))
+    assert set(turns) == {1}, turns
+
+
+def hidden_renames():
+    claim_jobs(ROUNDS // 5)
+    lock_by_rename()
+
+
+def hidden_readers():
+    """A scan of the directory finds each file just before it is published. That looks like the start of a rename."""
+
+    def publish(count):
+        for _ in range(count):
+            (THERE / "page.new").write_text("text")
+            (THERE / "page.new").rename(THERE / "page")
+
+    def read():
+        while not publisher.done():
+            (HERE / "page.new").exists()
+            assert (HERE / "page").read_text() == "text"
+
+    publish(1)
+    with ThreadPoolExecutor(9) as pool:
+        publisher = pool.submit(publish, ROUNDS // 3)
+        for task in [publisher] + [pool.submit(read) for _ in range(8)]:
+            task.result()
+
+
+def hidden_mappings():
+    # The kernel has this file twice. It is still one file, and both mappings follow another mount's change.
+    (THERE / "first").write_text("old")
+    with (HERE / "first").open() as first:
+        (THERE / "first").rename(THERE / "second")
+        with (HERE / "second").open() as second:
+            assert os.path.sameopenfile(first.fileno(), second.fileno())
+            mappings = [
+                mmap.mmap(file.fileno(), 3, prot=mmap.PROT_READ, flags=mmap.MAP_PRIVATE) for file in (first, second)
+            ]
+            assert [mapping[:] for mapping in mappings] == [b"old"] * 2
+            with (THERE / "second").open("r+") as other:
+                other.write("new")
+            until(lambda: [mapping[:] for mapping in mappings] == [b"new"] * 2)
+
+    # After changes of its names on this mount, the kernel has a file only once, so a mapping shows a write at once.
+    (HERE / "a").write_text("old")
+    with (HERE / "a").open() as file:
+        mapping = mmap.mmap(file.fileno(), 3, prot=mmap.PROT_READ, flags=mmap.MAP_PRIVATE)
+        (HERE / "a").rename(HERE / "b")
+        (HERE / "c").hardlink_to(HERE / "b")
+        (HERE / "c").stat()
+        (HERE / "b").unlink()
+        with (HERE / "c").open("r+b", buffering=0) as writer:
+            assert mapping[:] == b"old"
+            writer.write(b"new")
+            assert mapping[:] == b"new"
+
+
+# The other writer changes the target while the fallback of move() is copying.
+PERL_MOVE = """
+use File::Copy;
+my ($source, $target, $elsewhere) = @ARGV;
+my $copy = \\&File::Copy::copy;
+*File::Copy::copy = sub { open(my $other, ">>", $elsewhere); print $other "!"; close $other; $copy->(@_) };
+exit(move($source, $target) ? 0 : $!);
+"""
+
+
 def refused_moves():
     new, config = HERE / "new", HERE / "config"
 
     def prepare(version):
-        new.write_text("mine")
-        os.setxattr(new, "keelfs.replace-if", version)
-        assert new.read_text() == "mine"
+        """Java opens a file for reading to set an attribute."""
+        with new.open() as file:
+            os.setxattr(file.fileno(), "keelfs.replace-if", version)
 
+    def copy_beside_and_rename():
+        shutil.copy(new, HERE / "copy")
+        (HERE / "copy").rename(config)
+
+    new.write_text("mine")
     config.write_text("first")
+    (HERE / "link").symlink_to("config")
     outdated = os.getxattr(config, "keelfs.version")
     (THERE / "config").write_text("theirs")
-    for version, target in [(outdated, config), (b"0", config), (outdated, HERE / "deleted")]:
+    for version, target in [
+        (outdated, HERE / "link"),
+        (outdated, HERE / "deleted"),
+        (b"0", config),
+        (outdated, config),
+    ]:
         prepare(version)
         assert error_of(shutil.move, new, target) == errno.EBUSY
         assert config.read_text() == "theirs"
         assert not (HERE / "deleted").exists()
+    assert error_of(copy_beside_and_rename) == errno.EBUSY
+    assert error_of(config.unlink) == errno.EBUSY
+    assert error_of(config.rename, HERE / "backup") == errno.EBUSY
 
+    prepare(outdated)
+    assert (
+        subprocess.call(["perl", "-e", PERL_MOVE, new, config, THERE / "config"], start_new_session=True) == errno.EBUSY
+    )
+    assert config.read_text() == "theirs!"
+
+    # Other programs are not affected. Neither is this one, once the condition is gone.
+    config.write_text("second")
+    assert error_of(shutil.move, new, config) == errno.EBUSY
     os.removexattr(THERE / "new", "keelfs.replace-if")
-    assert new.read_text() == "mine"
+    config.write_text("third")
+
     prepare(os.getxattr(config, "keelfs.version"))
     shutil.move(new, config)
     assert config.read_text() == "mine"
