@@ -90,7 +90,8 @@ fn faults_of_containers() -> ExitResult<Vec<Fault>> {
 
 fn is_down(container: &Container) -> bool {
     match &*container.status {
-        "running" => container.lacks_health || container.run_time().is_some_and(|time| time < RUN_TIME_MIN),
+        // Without a run time, the process has ended since the engine answered.
+        "running" => container.lacks_health || container.run_time().is_none_or(|time| time < RUN_TIME_MIN),
         "restarting" => container.exit_code != 0,
         // Swarm keeps the failed tasks that it has replaced, but they have no restart policy.
         "exited" => container.has_error && container.has_restart_policy && !container.is_stopped_by_user,

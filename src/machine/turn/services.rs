@@ -9,9 +9,9 @@
 //! Deliberately absent: clients. They take no turns, and nobody can ask them.
 
 use super::rule::{Obstacle, name};
+use crate::process::programs::ANSWER_TIMEOUT;
 use crate::remote::Remote;
 use futures_util::future::join_all;
-use keelfs_base::timing::MAJORITY_TIMEOUT;
 use keelfs_monitor::health::NodeReport;
 use keelfs_net::NodeId;
 use keelfs_raft::Roster;
@@ -66,12 +66,12 @@ impl Fault {
     }
 }
 
-pub async fn faults(remote: &Remote, reports: &[NodeReport]) -> BTreeMap<NodeId, Vec<Fault>> {
+pub(super) async fn faults(remote: &Remote, reports: &[NodeReport]) -> BTreeMap<NodeId, Vec<Fault>> {
     let asked = reports.iter().map(async |report| (report.id, faults_of(remote, report).await));
     join_all(asked).await.into_iter().collect()
 }
 
-async fn faults_of(remote: &Remote, report: &NodeReport) -> Vec<Fault> {
+pub async fn faults_of(remote: &Remote, report: &NodeReport) -> Vec<Fault> {
     if !report.responds() {
         return vec![Fault::Silent];
     }
@@ -81,7 +81,8 @@ async fn faults_of(remote: &Remote, report: &NodeReport) -> Vec<Fault> {
     if report.mount_failure.is_some() {
         return vec![Fault::Mount];
     }
-    match remote.client().units_down_at(report.address, Instant::now() + MAJORITY_TIMEOUT).await {
+    // The node asks systemd and the container engines, which takes long on a busy machine.
+    match remote.client().units_down_at(report.address, Instant::now() + ANSWER_TIMEOUT).await {
         Some(units) => units.into_iter().map(Fault::of_label).collect(),
         None => vec![Fault::Unknown],
     }
