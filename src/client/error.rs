@@ -125,7 +125,7 @@ impl Error {
     pub(crate) fn of_expiry(failure: Failure) -> Error {
         let (kind, why) = match failure {
             Failure::Refused(Refusal::TooManyLinks) => (
-                ErrorKind::WrongKind,
+                ErrorKind::Other,
                 "it has several hard links, and an expiry would delete all of them; remove the other names, or copy it",
             ),
             Failure::Refused(Refusal::NotEmpty) => (

@@ -109,7 +109,8 @@ class Model:
     # --- the steps
 
     def any_path(self, is_directory: bool | None = None) -> Path:
-        return self.random.choice([path for path, file in self.tree.items() if path != TOP and is_directory in (None, file.is_directory)])
+        paths = [path for path, file in self.tree.items() if is_directory in (None, file.is_directory)]
+        return self.random.choice([path for path in paths if path != TOP])
 
     def new_path(self) -> Path:
         directories = [path for path, file in self.tree.items() if file.is_directory and len(path.parts) < 6]
@@ -192,7 +193,8 @@ class Model:
         file.hours, file.is_own = hours or None, hours > 0
 
     def set_default(self) -> None:
-        path, user, hours = self.any_path(is_directory=True), self.random.choice([0, *USERS]), self.random.choice([0, *range(9)])
+        path, user = self.any_path(is_directory=True), self.random.choice([0, *USERS])
+        hours = self.random.choice([0, *range(9)])
         file, word = self.tree[path], self.random.choice(["inside", "unchanged"])
         error = as_user(user, lambda: os.setxattr(local(path), "keelfs.default-ttl", f"{hours}h {word}".encode()))
         assert (error == 0) == (user == 0 or (hours == 0 and user == file.owner))
@@ -227,11 +229,12 @@ class Model:
             assert hours == file.hours, f"{path} has {hours} hours, and the model {file}"
 
     def compare_names(self) -> None:
-        assert {Path("/", *Path(top, name).parts[1:]) for top, *lists in os.walk(local(TOP)) for names in lists for name in names} == (
-            self.tree.keys() - {TOP}
-        )
-        listed = {Path(row["path"]): not row["inside"] for row in json.loads(keelfs("ttl", "--recursive", TOP, "--json"))}
-        assert listed == {path: file.is_own for path, file in self.tree.items() if file.is_own or (file.hours and self.folder(path))}
+        found = {Path(top, name) for top, directories, files in os.walk(local(TOP)) for name in directories + files}
+        assert found == {Path(local(path)) for path in self.tree if path != TOP}
+        rows = json.loads(keelfs("ttl", "--recursive", TOP, "--json"))
+        expiring = {path for path, file in self.tree.items() if file.is_own or (file.hours and self.folder(path))}
+        listed = {Path(row["path"]): not row["inside"] for row in rows}
+        assert listed == {path: self.tree[path].is_own for path in expiring}
 
     def run(self) -> None:
         weights = {
