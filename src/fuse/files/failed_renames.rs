@@ -11,10 +11,10 @@ const RENAMES_MAX: usize = 1000;
 /// The same for the readers of one source.
 const READERS_MAX: usize = 64;
 
-/// A process, and a time at which it has run. A process that has started later has only reused the id.
+/// A process or a process group, and a time at which it has run. One that has started later has only reused the id.
 #[derive(Clone, Copy)]
 pub struct Seen {
-    pub pid: u32,
+    pub id: u32,
     pub at: Ticks,
 }
 
@@ -23,7 +23,7 @@ pub struct FailedRename {
     pub source: Ino,
     pub target: Location,
     pub renamer: Seen,
-    /// The processes that have opened the source for reading since the failure.
+    /// The process groups that have opened the source for reading since the failure.
     pub readers: Vec<Seen>,
 }
 
@@ -49,7 +49,7 @@ impl FailedRenames {
     pub fn note_reader(&self, file: Ino, reader: impl Fn() -> Seen) {
         for FailedRename { readers, .. } in self.0.lock().iter_mut().filter(|rename| rename.source == file) {
             let reader = reader();
-            readers.retain(|other| other.pid != reader.pid);
+            readers.retain(|other| other.id != reader.id);
             if readers.len() >= READERS_MAX {
                 readers.remove(0);
             }

@@ -6,9 +6,10 @@
 //! * If that copy fails too, Perl removes a target that has changed meanwhile.
 //! * Java's `Files.move` with `REPLACE_EXISTING` removes the target, and renames again.
 //!
-//! So the process whose rename has failed cannot remove the target. A *copier*, any process that has since opened the
-//! source for reading, cannot write, create or replace the target either. Both rules end when the condition is set
-//! again or removed, or the source is deleted. The source itself stays usable: Java opens it to set its attributes.
+//! So the process whose rename has failed cannot remove the target. A *copier* cannot write, create or replace the
+//! target either. That is each process whose group has since opened the source for reading: rsync and pipes read in one
+//! process, and write in another. Both rules end when the condition is set again or removed, or the source is deleted.
+//! The source itself stays usable, because Java opens it to set its attributes.
 
 use crate::callers::UNKNOWN_THREAD;
 use crate::callers::process::{Process, Ticks};
@@ -42,7 +43,7 @@ impl Call {
         let failed_renames = self.mounted.files.failed_renames();
         let access = flags & libc::O_ACCMODE;
         if access != libc::O_WRONLY {
-            failed_renames.note_reader(ino, || self.process());
+            failed_renames.note_reader(ino, || self.process_group());
         }
         if access == libc::O_RDONLY {
             return Ok(());
@@ -55,7 +56,7 @@ impl Call {
     }
 
     async fn check_not_copying_to(&self, ino: Ino, rename: &FailedRename) -> Result<(), Errno> {
-        let is_refused = self.is_among(&rename.readers).await && self.may_be_found_at(ino, &rename.target).await?;
+        let is_refused = self.is_copier(rename).await && self.may_be_found_at(ino, &rename.target).await?;
         if is_refused { self.refuse_if_conditional(rename.source).await } else { Ok(()) }
     }
 
@@ -68,7 +69,7 @@ impl Call {
     }
 
     async fn check_not_naming_copy(&self, file: Option<Ino>, rename: &FailedRename) -> Result<(), Errno> {
-        if !self.is_among(&rename.readers).await {
+        if !self.is_copier(rename).await {
             return Ok(());
         }
         match file {
@@ -80,8 +81,7 @@ impl Call {
     /// `EBUSY` if the caller's rename to this name has failed, or if the caller is a copier.
     pub(super) async fn check_removal_keeps_target(&self, at: &Location) -> Result<(), Errno> {
         for rename in self.mounted.files.failed_renames().matching(|rename| rename.target == *at) {
-            let processes: Vec<Seen> = rename.readers.into_iter().chain([rename.renamer]).collect();
-            if Box::pin(self.is_among(&processes)).await {
+            if is_among(self.process(), &[rename.renamer]).await || self.is_copier(&rename).await {
                 Box::pin(self.refuse_if_conditional(rename.source)).await?;
             }
         }
@@ -127,15 +127,21 @@ impl Call {
     /// Go and Node.js change the thread between two calls, so a thread is not enough. All callers that `/proc` does not
     /// show count as one process.
     fn process(&self) -> Seen {
-        Seen { pid: proc::process_of(self.tid).unwrap_or(UNKNOWN_THREAD), at: Ticks::now() }
+        Seen { id: proc::process_of(self.tid).unwrap_or(UNKNOWN_THREAD), at: Ticks::now() }
     }
 
-    async fn is_among(&self, processes: &[Seen]) -> bool {
-        let pid = self.process().pid;
-        let Some(seen) = processes.iter().filter(|seen| seen.pid == pid).map(|seen| seen.at).max() else {
-            return false;
-        };
-        let has_reused_id = move || Process::read(pid).is_some_and(|process| process.started > seen);
-        !tokio::task::spawn_blocking(has_reused_id).await.unwrap_or(false)
+    fn process_group(&self) -> Seen {
+        Seen { id: proc::number(self.tid, "NSpgid:").unwrap_or(UNKNOWN_THREAD), at: Ticks::now() }
     }
+
+    async fn is_copier(&self, rename: &FailedRename) -> bool {
+        is_among(self.process_group(), &rename.readers).await
+    }
+}
+
+async fn is_among(Seen { id, .. }: Seen, earlier: &[Seen]) -> bool {
+    let Some(seen) = earlier.iter().find(|seen| seen.id == id).copied() else { return false };
+    // A group has the id of its first process.
+    let has_reused_id = move || Process::read(id).is_some_and(|process| process.started > seen.at);
+    !tokio::task::spawn_blocking(has_reused_id).await.unwrap_or(false)
 }

@@ -210,6 +210,7 @@ def refused_moves():
         assert config.read_text() == "theirs"
         assert not (HERE / "deleted").exists()
     assert error_of(copy_beside_and_rename) == errno.EBUSY
+    assert subprocess.call(["tee", config], stdin=subprocess.DEVNULL) == 1
     assert error_of(config.unlink) == errno.EBUSY
     assert error_of(config.rename, HERE / "backup") == errno.EBUSY
 
