@@ -3,11 +3,10 @@
 use super::calls::{Client, DIRECTORIES_AT_ONCE, Pages};
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
-use super::restore::{is_folder, saved_expiry};
 use bytes::Bytes;
 use futures_util::future::{OptionFuture, try_join_all};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use keelfs_fs::{Attributes, Command, ExpiryChange, FileKind, Ino, Refusal};
+use keelfs_fs::{Attributes, Command, ExpiryChange, FileKind, Ino, Refusal, syntax};
 use keelfs_proxy::{Failure, ask};
 use std::path::Path;
 use std::time::Duration;
@@ -73,7 +72,7 @@ impl Client {
     /// Whether the inode has its deadline from a folder for temporary files.
     async fn is_temporary(&self, ino: Ino) -> Result<bool, Failure> {
         let xattrs = self.ask(ask::details(ino)).await?.xattrs;
-        Ok(matches!(saved_expiry(&xattrs), Ok(Some(ExpiryChange::InsideAt { .. }))))
+        Ok(xattrs.iter().any(|(name, value)| name == "user.keelfs.expires" && syntax::strip_inside(value).is_some()))
     }
 
     async fn is_in_folder(&self, path: &TreePath) -> Result<bool, Failure> {
@@ -170,6 +169,12 @@ impl Client {
         let number = std::str::from_utf8(&digits).ok().and_then(|digits| digits.parse().ok());
         number.map(Some).ok_or_else(|| Failure::Stopped(format!("the cluster's value of {attribute} is no number")))
     }
+}
+
+/// Whether these are the [details](ask::details) of a folder for temporary files.
+pub(crate) fn is_folder(xattrs: &[(Bytes, Bytes)]) -> bool {
+    let has_word = |value: &Bytes| value.ends_with(b" inside") || value.ends_with(b" unchanged");
+    xattrs.iter().any(|(name, value)| name == "user.keelfs.default-ttl" && has_word(value))
 }
 
 pub(super) fn unless_deleted<T: Default>(result: Result<T, Failure>) -> Result<T, Failure> {

@@ -14,7 +14,6 @@
 //!
 //! The records belong to the process, as the names do. Another process needs [all addresses](all_addresses).
 
-use super::address::NodeAddress;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -134,7 +133,7 @@ pub(super) fn other_addresses(main: SocketAddr) -> Vec<SocketAddr> {
 
 /// `members` has the name and the main address of each member. Returns their main addresses, after replacing each that
 /// another member's name has too, where possible.
-pub fn distinct_addresses(members: &[(NodeAddress, SocketAddr)]) -> Vec<SocketAddr> {
+pub fn distinct_addresses(members: &[(impl ToString, SocketAddr)]) -> Vec<SocketAddr> {
     let mut names = NAMES.lock();
     let mut all = Vec::new();
     for (name, main) in members {

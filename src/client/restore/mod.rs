@@ -47,7 +47,6 @@ pub use preview::Preview;
 pub use selection::{Selection, Selector};
 pub use staging::{Observer, Plan, Staging, bash_word};
 pub use steps::{drop_expiry, expired_warning, is_record};
-pub(crate) use steps::{expiry as saved_expiry, is_folder};
 pub use tasks::{Failed, in_task};
 pub use upload::{Top, Upload};
 pub use users::{Tolerated, signs_of_use};

@@ -142,12 +142,6 @@ pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal
     }
 }
 
-/// Whether these are the saved attributes of a folder for temporary files.
-pub fn is_folder(xattrs: &[(Bytes, Bytes)]) -> bool {
-    let default_ttl = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::DefaultTtl));
-    default_ttl.is_some_and(|(_, value)| value.ends_with(b" inside") || value.ends_with(b" unchanged"))
-}
-
 /// The warning for restored files whose deadline [has passed](has_passed). `source` is "backup" or "snapshot".
 pub fn expired_warning(files: usize, source: &str, option: &str) -> Option<String> {
     (files > 0).then(|| {

@@ -6,19 +6,11 @@
 //! This choice is only a forecast. The nodes check it in the log entry that publishes the copy. So programs may go on
 //! using what the copy lacks: either it stays, or the copy is refused.
 
-use super::prepared::Restore;
+use super::prepared::{Forecast, Restore};
 use crate::restore::effects::{ChangeDetector, PathMap, parent_of};
 use crate::{Existing, Result};
 use keelfs_fs::{Attributes, FileKind, Ino};
 use std::collections::HashSet;
-
-#[derive(Default)]
-pub(super) struct Forecast {
-    /// The names of the partial copy. `None`: the restore needs all names.
-    pub partial_copy: Option<PathMap<Attributes>>,
-    /// The live inodes that need no copy.
-    pub kept: HashSet<Ino>,
-}
 
 impl Restore {
     /// The inodes at and below the target that the restore leaves as they are, so that their users lose nothing.

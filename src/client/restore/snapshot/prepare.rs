@@ -1,8 +1,7 @@
 //! Prepares a restore from a snapshot: makes all checks and lists the names to restore, but changes nothing.
 
 use super::checks::{check_directory, check_file, check_journals, check_parent_exists};
-use super::partial::Forecast;
-use super::prepared::Restore;
+use super::prepared::{Forecast, Restore};
 use crate::restore::effects::list;
 use crate::restore::journals::{JournalAge, Journals};
 use crate::restore::missing::{Destination, Missing, Target};

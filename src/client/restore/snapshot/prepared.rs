@@ -1,12 +1,12 @@
 //! A restore from a snapshot that is ready to run, and what it tells the user beforehand: its warnings and its effects.
 
-use super::partial::Forecast;
 use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, of_replacement};
 use crate::restore::missing::Missing;
 use crate::restore::omitted;
 use crate::restore::staging::Plan;
 use crate::{Client, Existing, OptionNames, Result, TreePath};
 use keelfs_fs::*;
+use std::collections::HashSet;
 
 const LEFT_OUT_SHOWN_MAX: usize = 10;
 
@@ -43,6 +43,15 @@ pub struct Restore {
     /// A program that has a replaced or deleted file open does not see the restored one. This filter selects such
     /// files, so that the caller can ask which mounts still use them, and warn the user.
     pub deleted_files_filter: DeletedFilesFilter,
+}
+
+/// What a restore with [a partial copy](super::partial) would leave as it is.
+#[derive(Default)]
+pub(super) struct Forecast {
+    /// The names of the partial copy. `None`: the restore needs all names.
+    pub partial_copy: Option<PathMap<Attributes>>,
+    /// The live inodes that need no copy.
+    pub kept: HashSet<Ino>,
 }
 
 impl Restore {

@@ -3,6 +3,7 @@
 use super::attributes::{SavedAttributes, Top, invalid};
 use super::names::IfFile;
 use super::tree::{Child, TOP, Upload};
+use crate::expiry::is_folder;
 use crate::restore::steps::{self, EPHEMERAL};
 use crate::restore::tasks::Failed;
 use keelfs_archive::{Item, MemberKind};
@@ -65,7 +66,7 @@ impl Upload {
         let expiry = steps::expiry(xattrs).map_err(invalid(b""))?;
         xattrs
             .retain(|(name, _)| !steps::is_virtual(name, Virtual::Quota) && !steps::is_virtual(name, Virtual::Expires));
-        Ok(Top { quota, expiry, mtime: changes.mtime, is_folder: steps::is_folder(xattrs) })
+        Ok(Top { quota, expiry, mtime: changes.mtime, is_folder: is_folder(xattrs) })
     }
 
     /// Start a task for each directory, which sets its attributes. Returns the deadlines of all inodes that remain.
