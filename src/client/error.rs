@@ -111,7 +111,9 @@ impl Error {
 
     pub(crate) fn of_rename(failure: Failure) -> Error {
         let why = match failure {
-            Failure::Refused(Refusal::TooManyLinks) => "a hard link with an expiry cannot replace a file without one",
+            Failure::Refused(Refusal::TooManyLinks) => {
+                "a hard link with an expiry cannot replace a file that lasts longer"
+            }
             Failure::Refused(Refusal::MUST_COPY) => "this move needs format 19, which the cluster does not use yet",
             _ => return failure.into(),
         };

@@ -145,8 +145,9 @@ impl Client {
         let Some(unix_seconds) = self.number(file.ino, "user.keelfs.expires").await? else { return Ok(None) };
         let is_inside = self.is_temporary(file.ino).await?;
         let waits_until_empty = self.has_entries(file).await?;
-        // A lock delays only the expiry of a temporary file.
-        let locks = if is_inside { self.xattr(file.ino, Bytes::from("user.keelfs.locks")).await? } else { None };
+        // A lock delays only the expiry of a temporary file. A scoped client may not read the locks.
+        let may_wait = is_inside && !self.proxy.nodes().is_scoped();
+        let locks = if may_wait { self.xattr(file.ino, Bytes::from("user.keelfs.locks")).await? } else { None };
         let waits_until_unlocked = locks.is_some_and(|locks| !locks.is_empty());
         Ok(Some(Expiring {
             path,

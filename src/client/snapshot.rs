@@ -134,8 +134,8 @@ impl RestoreOptions {
         RestoreOptions { no_expiry, ..self }
     }
 
-    /// Whether a rollback may delete the files that the snapshot has omitted: ephemeral files, and for a snapshot from
-    /// before 0.13.0 also expiring files.
+    /// Whether a rollback may delete the files whose expiry in the snapshot has passed, and those that the snapshot
+    /// has omitted: ephemeral files, and for a snapshot from before 0.13.0 also expiring files.
     pub fn delete_expiring(self, delete_expiring: bool) -> RestoreOptions {
         RestoreOptions { delete_expiring, ..self }
     }

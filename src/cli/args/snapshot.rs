@@ -72,7 +72,7 @@ pub struct SnapshotRestoreArgs {
     /// Do so even if programs use files there, and ask nothing
     #[arg(long, requires = "replace")]
     pub force: bool,
-    /// Delete the files too that the snapshot has omitted: ephemeral ones, and before 0.13.0 expiring ones
+    /// Delete the files too that the snapshot has omitted, or whose expiry in the snapshot has passed
     #[arg(long, requires = "replace")]
     pub delete_expiring: bool,
     /// Restore files without their expiries, so that expired files stay too

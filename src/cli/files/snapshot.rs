@@ -190,7 +190,7 @@ async fn restore(
     let restore =
         snapshot.prepare_restore(from, to, Existing::of(args.replace, args.missing), args.no_expiry, &FLAGS).await?;
     if !args.delete_expiring {
-        restore.check_omitted("--delete-expiring").await?;
+        restore.check_expiring("--delete-expiring").await?;
     }
     let effects = if args.dry_run || args.missing { Some(restore.effects().await?) } else { None };
     let mut warnings = restore.warnings(&FLAGS);

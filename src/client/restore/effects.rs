@@ -59,6 +59,11 @@ impl ChangeDetector {
         Ok(detector)
     }
 
+    /// Whether the snapshot's inode at this path differs from its live one in any way, even only in its deadline.
+    pub fn has_differed(&self, path: &[u8]) -> bool {
+        self.old_fingerprints.contains_key(path)
+    }
+
     pub fn is_unchanged(&self, path: &[u8], old: &Attributes, live: &Attributes) -> bool {
         let is_untouched = old.ino.live() == live.ino && old.change == live.change;
         let old_fingerprint = self.old_fingerprints.get(path);

@@ -9,10 +9,14 @@
 
 use super::effects::{ChangeDetector, PathMap, list, parent_of};
 use super::journals::{JournalAge, JournalNames, Journals};
+use super::steps::{default_ttl, expiry};
+use crate::expiry::is_folder;
 use crate::{Client, Result, TreePath};
+use bytes::Bytes;
+use keelfs_fs::ExpiryChange;
 use keelfs_fs::{Attributes, FileKind, Ino, LogIndex, Refusal};
 use keelfs_proxy::{Failure, ask};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 #[derive(Default)]
 pub struct Missing {
@@ -24,6 +28,8 @@ pub struct Missing {
     pub is_mixed: bool,
     /// For each source whose names come back as hard links instead of copies: the live file to which they are linked.
     pub links: HashMap<Ino, Ino>,
+    /// The `default-ttl` of each live folder for temporary files between the target and the names that come back.
+    pub live_folders: PathMap<Vec<(Bytes, Bytes)>>,
 }
 
 pub struct Target<'a> {
@@ -68,6 +74,8 @@ impl Missing {
             return Ok(missing);
         }
 
+        missing.find_live_folders(target.client, &live).await?;
+
         let Some(old_top) = old.get(&b""[..]) else { return Ok(missing) };
         let detector = ChangeDetector::of(target.client, old_top, target.found.as_ref()).await?;
         for (path, found) in &live {
@@ -109,6 +117,19 @@ impl Missing {
         Ok(())
     }
 
+    async fn find_live_folders(&mut self, client: &Client, live: &PathMap<Attributes>) -> Result<(), Failure> {
+        let above =
+            self.restored.keys().flat_map(|path| std::iter::successors(parent_of(path), |path| parent_of(path)));
+        for path in above.filter(|path| !path.is_empty()).collect::<BTreeSet<_>>() {
+            let Some(directory) = live.get(path) else { continue };
+            let xattrs = client.ask(ask::details(directory.ino)).await?.xattrs;
+            if is_folder(&xattrs) {
+                self.live_folders.insert(path.to_vec(), default_ttl(&xattrs));
+            }
+        }
+        Ok(())
+    }
+
     /// `unchanged` is the same inode as `source`, or an equal copy that has taken its place. In a restore to another
     /// path, an equal file is unrelated to the source.
     fn link_to_unchanged(&mut self, source: &Attributes, unchanged: &Attributes, destination: Destination) {
@@ -140,6 +161,10 @@ impl Missing {
             }
             match client.ask(ask::attributes(source.ino.live())).await {
                 Ok(original) if original.nlink > 0 => {
+                    // An expiry that the original has got since would remove the restored name too.
+                    if has_own_expiry(client, original.ino).await? && !has_own_expiry(client, source.ino).await? {
+                        continue;
+                    }
                     self.links.insert(source.ino, original.ino);
                     if original.version > since {
                         newer.insert(source.ino, original);
@@ -228,4 +253,9 @@ fn exceeds(limit: Option<u64>, used: u64, added: u64) -> bool {
 
 fn has_links(file: &Attributes) -> bool {
     file.kind != FileKind::Directory && file.nlink > 1
+}
+
+async fn has_own_expiry(client: &Client, ino: Ino) -> Result<bool, Failure> {
+    let xattrs = client.ask(ask::details(ino)).await?.xattrs;
+    Ok(matches!(expiry(&xattrs)?, Some(ExpiryChange::At { .. })))
 }

@@ -172,6 +172,11 @@ pub fn drop_expiry(xattrs: &mut Vec<(Bytes, Bytes)>) {
     }
 }
 
+/// The attribute `default-ttl` alone, or nothing.
+pub fn default_ttl(xattrs: &[(Bytes, Bytes)]) -> Vec<(Bytes, Bytes)> {
+    xattrs.iter().filter(|(name, _)| is_virtual(name, Virtual::DefaultTtl)).cloned().collect()
+}
+
 pub fn quota(xattrs: &[(Bytes, Bytes)]) -> Result<Quota, Refusal> {
     let found = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::Quota));
     found.map_or(Ok(Quota::default()), |(_, value)| syntax::parse_quota(value))

@@ -6,7 +6,7 @@
 //! * A file with several names gets no expiry of its own, because the others may be a backup from `cp -al`.
 //! * A file with its own expiry cannot be linked into another directory. A mount reports `EXDEV`, and programs such as
 //!   git and rsync then make a copy.
-//! * A further name of such a file cannot replace a file without such an expiry. Otherwise hardlink(1) would join a
+//! * A further name of such a file cannot replace a file that would last longer. Otherwise hardlink(1) would join a
 //!   document with an equal download, and both would expire. The error is not `EXDEV`, after which mv(1) would copy.
 //!
 //! Decision: a file with its own expiry may be linked to a free name in its directory. Programs take a lock in that
@@ -14,7 +14,7 @@
 
 use crate::state::inode::Inode;
 use crate::state::{Entry, State};
-use crate::{ExpiryChange, Ino, Refusal};
+use crate::{Command, ExpiryChange, Ino, Refusal};
 
 /// An inode that a rename moves from one directory to another, or within one.
 pub(super) struct Arrival {
@@ -48,12 +48,18 @@ impl State {
 
     pub(super) fn check_arrival(&self, arrival: &Arrival) -> Result<(), Refusal> {
         let inode = self.inode(arrival.ino)?;
-        let shares_expiry = inode.has_several_names() && inode.has_own_expiry();
-        let spreads_expiry = shares_expiry && arrival.displaced.as_ref().is_some_and(|old| !old.has_own_expiry());
         if !self.rules().expires_names() {
-            return self.check_arrival_before_format_19(arrival, spreads_expiry);
+            return self.check_arrival_before_format_19(arrival);
         }
-        if spreads_expiry { Err(Refusal::TooManyLinks) } else { Ok(()) }
+        let shortens_life = arrival.displaced.as_ref().is_some_and(|old| may_end_before(inode, old));
+        if inode.has_several_names() && shortens_life { Err(Refusal::TooManyLinks) } else { Ok(()) }
+    }
+
+    /// A shadow does not know the exact deadlines, and so cannot predict the result of such a command.
+    pub(crate) fn compares_deadlines(&self, command: &Command) -> bool {
+        let Command::Rename { from, .. } = command else { return false };
+        let moved = self.dentry(from.parent, &from.name).and_then(|dentry| self.inodes.get(&dentry.ino));
+        moved.is_some_and(|moved| moved.has_several_names() && moved.has_own_expiry())
     }
 
     /// Update the folder deadlines after a rename.
@@ -75,4 +81,11 @@ impl State {
     pub(super) fn has_name_in(&self, ino: Ino, directory: Ino) -> bool {
         self.derived.links_from(ino, directory).next().is_some_and(|(parent, _)| parent == directory)
     }
+}
+
+/// Whether the own expiry of a file may remove it while that of `other` would not remove `other` yet.
+fn may_end_before(file: &Inode, other: &Inode) -> bool {
+    let by_deadline = file.own_deadline().is_some_and(|own| other.own_deadline().is_none_or(|later| later > own));
+    let by_session = file.ephemeral().is_some() && file.ephemeral() != other.ephemeral();
+    by_deadline || by_session
 }

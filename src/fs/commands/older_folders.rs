@@ -39,12 +39,10 @@ impl State {
         }
     }
 
-    pub(super) fn check_arrival_before_format_19(
-        &self,
-        arrival: &Arrival,
-        spreads_expiry: bool,
-    ) -> Result<(), Refusal> {
+    pub(super) fn check_arrival_before_format_19(&self, arrival: &Arrival) -> Result<(), Refusal> {
         let inode = self.inode(arrival.ino)?;
+        let shares_expiry = inode.has_several_names() && inode.has_own_expiry();
+        let spreads_expiry = shares_expiry && arrival.displaced.as_ref().is_some_and(|old| !old.has_own_expiry());
         let cannot_enter = self.enters_folder(arrival) && (inode.entries() > 0 || inode.has_several_names());
         let is_refused = self.rules().checks_new_names() && (cannot_enter || spreads_expiry);
         if is_refused { Err(Refusal::MUST_COPY) } else { Ok(()) }

@@ -57,14 +57,14 @@ impl State {
         }
     }
 
-    /// The walk enters `top` even if that is a folder: the hidden directory may have the attributes of its target.
     fn inherit_restored(&mut self, entry: &Entry, top: Ino) -> Outcome {
         let parent = self.derived.parent(top).ok_or(Refusal::NoSuchInode)?;
-        let Some(ttl_ns) = self.folder_ttl_ns(parent).inside() else { return Ok(Reply::Done) };
-        let mut restored = self.inodes_below(top);
-        restored.push(top);
-        restored.retain(|ino| self.inode(*ino).is_ok_and(|inode| inode.deadline().is_none()));
-        self.give_folder_deadlines(entry, restored, ttl_ns);
+        // `top` may be a folder itself, if it stands in for a live one.
+        for (mut restored, directory) in [(vec![top], parent), (self.inodes_below(top), top)] {
+            let Some(ttl_ns) = self.folder_ttl_ns(directory).inside() else { continue };
+            restored.retain(|ino| self.inode(*ino).is_ok_and(|inode| inode.deadline().is_none()));
+            self.give_folder_deadlines(entry, restored, ttl_ns);
+        }
         Ok(Reply::Done)
     }
 

@@ -32,18 +32,16 @@ impl State {
     /// A duration of zero clears the setting.
     pub(super) fn set_default_ttl(&mut self, entry: &Entry, ino: Ino, ttl_ns: ExpirySetting<u64>) -> Outcome {
         let was_folder = self.directory(ino)?.is_temporary_folder();
-        // A name below the directory may be a hard link of a file in a folder. It must stay, like its neighbours.
-        let may_have_links = self.rules().expires_names() && self.has_folders() && self.folder_of(ino).is_none();
+        let may_find_deadlines = self.rules().expires_names() && self.has_folders();
         self.update_metadata(entry, ino, |inode| {
             if let InodeKind::Directory { default_ttl_ns, .. } = &mut inode.kind {
                 *default_ttl_ns = if ttl_ns.get() == Some(0) { ExpirySetting::Unset } else { ttl_ns };
             }
         });
-        if was_folder && !self.is_folder(ino) {
+        // A new folder spares what it finds, even if that has a deadline from another folder.
+        if was_folder != self.is_folder(ino) && (was_folder || may_find_deadlines) {
             self.end_folder_deadlines_below(entry, ino);
             self.mark_moved(entry, ino);
-        } else if may_have_links && self.is_folder(ino) {
-            self.end_folder_deadlines_below(entry, ino);
         }
         Ok(Reply::Done)
     }

@@ -94,8 +94,8 @@ pub enum RestoreStep {
     },
 
     // --- since format 19
-    /// If the hidden inode is in a folder for temporary files, give the folder's deadline to each restored inode that
-    /// has none. This comes just before the last step, so that nothing expires while the tree is being built.
+    /// Give the deadline of their folder for temporary files to this restored inode and to those below it that have
+    /// none, but not to the entries of nested folders. This comes last, so that nothing expires during the upload.
     Inherit {
         ino: Ino,
     },

@@ -86,7 +86,7 @@ impl State {
         let content = match (&inode.kind, comparison) {
             // A directory does not count as modified if only its entries or its times have changed.
             (InodeKind::Directory { default_ttl_ns, .. }, _) => hash_of(&(default_ttl_ns, self.quotas.get(&ino))),
-            (_, Comparison::ByVersion) => hash_of(&(inode.version, inode.mtime)),
+            (_, Comparison::ByVersion) => hash_of(&(inode.version, inode.mtime, inode.own_deadline())),
             (kind, Comparison::ByExtents) => hash_of(&(kind, inode.mtime, self.data_fingerprint(ino))),
         };
         hash_of(&(content, inode.mode, inode.uid, inode.gid, inode.is_lasting(), self.xattrs_of(ino).collect_vec()))

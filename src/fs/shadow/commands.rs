@@ -53,7 +53,7 @@ impl Shadow {
             Above::Quota => queueing.may_exceed_reserve,
             Above::Folder => self.state.may_be_refused_by_folder(command),
         };
-        if node_must_see_it || may_be_refused {
+        if node_must_see_it || may_be_refused || self.state.compares_deadlines(command) {
             return false;
         }
         self.state.may_be_queued(command)

@@ -142,7 +142,11 @@ impl Inode {
 
     /// Whether the inode will be removed wherever its names are: at a deadline, or at the end of a session.
     pub(crate) fn has_own_expiry(&self) -> bool {
-        matches!(self.rare.get().deadline, ExpirySetting::Plain(_)) || self.ephemeral().is_some()
+        self.own_deadline().is_some() || self.ephemeral().is_some()
+    }
+
+    pub(crate) fn own_deadline(&self) -> Option<ClusterTime> {
+        self.deadline().filter(|_| !self.expires_inside())
     }
 
     pub(crate) fn has_several_names(&self) -> bool {

@@ -168,7 +168,7 @@ async fn load(mut upload: Upload, sources: Vec<OpenArchive>, expired: &mut usize
         }
         upload.end_archive().await.map_err(failed)?;
     }
-    *expired = upload.expired_files();
+    *expired = upload.choose_expiries();
     let top = upload.finish().await.map_err(|failed| failed.in_archive(&archive_name))?;
     Ok((members, top))
 }

@@ -44,7 +44,7 @@ impl Snapshot {
         // Boxing the steps keeps the future of this method small.
         let restore = Box::pin(self.prepare_restore(&from, &to, existing, options.no_expiry, &METHODS)).await?;
         if !options.delete_expiring {
-            Box::pin(restore.check_omitted("RestoreOptions::delete_expiring")).await?;
+            Box::pin(restore.check_expiring("RestoreOptions::delete_expiring")).await?;
         }
         let tolerated = if options.force { Tolerated::Everybody } else { Tolerated::Nobody };
         if existing == Existing::Replace && tolerated == Tolerated::Nobody {

@@ -4,8 +4,10 @@ use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, Resto
 use crate::restore::missing::Missing;
 use crate::restore::omitted;
 use crate::restore::staging::Plan;
-use crate::{Client, Existing, OptionNames, Result, TreePath};
+use crate::restore::steps::{expiry, has_passed};
+use crate::{Client, Error, Existing, OptionNames, Result, TreePath};
 use keelfs_fs::*;
+use keelfs_proxy::ask;
 use std::collections::HashSet;
 
 const LEFT_OUT_SHOWN_MAX: usize = 10;
@@ -55,11 +57,41 @@ pub(super) struct Forecast {
 }
 
 impl Restore {
-    /// Fail if a rollback would delete files only because the snapshot omits them. `option` is the name of the option that
-    /// skips this check.
-    pub async fn check_omitted(&self, option: &str) -> Result {
-        let Some(snapshot) = &self.rollback_to else { return Ok(()) };
-        omitted::check_snapshot(&self.live, &self.to, snapshot, &self.replaced, &self.names, option).await
+    /// Fail if a rollback would delete files only because the snapshot omits them, or has a deadline for them that has
+    /// passed. `option` is the name of the option that skips this check.
+    pub async fn check_expiring(&self, option: &str) -> Result {
+        if let Some(snapshot) = &self.rollback_to {
+            omitted::check_snapshot(&self.live, &self.to, snapshot, &self.replaced, &self.names, option).await?;
+        }
+        let Some(path) = self.find_renewed().await? else { return Ok(()) };
+        let why = format!(
+            "this would delete {}, whose expiry in the snapshot has passed. Restore only what has changed, restore all \
+             files without an expiry with {}, or delete such files with {option}",
+            self.to.join(path),
+            self.no_expiry_option
+        );
+        Err(Error::other(why).during("restore", &self.to))
+    }
+
+    /// A file that would be replaced by a copy that expires at once, although it has been renewed or spared since.
+    async fn find_renewed(&self) -> Result<Option<&Vec<u8>>> {
+        if self.existing != Existing::Replace || self.no_expiry || self.inherits_expiry {
+            return Ok(None);
+        }
+        let detector = self.change_detector().await?;
+        let live_inodes: HashSet<Ino> = self.replaced.values().map(|file| file.ino).collect();
+        for (path, saved) in &self.names {
+            let is_live = live_inodes.contains(&saved.ino.live());
+            if saved.kind == FileKind::Directory || !is_live || !detector.has_differed(path) {
+                continue;
+            }
+            let details = self.live.ask(ask::details(saved.ino)).await;
+            let xattrs = details.map_err(|failure| Error::call("restore", &self.to, &failure))?.xattrs;
+            if expiry(&xattrs).is_ok_and(has_passed) {
+                return Ok(Some(path));
+            }
+        }
+        Ok(None)
     }
 
     pub fn warnings(&self, options: &OptionNames) -> Vec<String> {

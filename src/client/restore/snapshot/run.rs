@@ -136,6 +136,9 @@ impl Restore {
         let reads = stream::iter(sources).map(move |source| in_task(describe(client.clone(), source, no_expiry)));
         let mut descriptions = reads.buffered(INODES_AHEAD);
 
+        for (path, default_ttl) in self.missing.iter().flat_map(|missing| &missing.live_folders) {
+            upload.stand_in_for_folder(path, default_ttl.clone()).await?;
+        }
         let mut first_names = HashMap::<Ino, &[u8]>::new();
         for (done, (path, source)) in (1..).zip(names) {
             // There is one description for each name, so the stream does not end early.
@@ -153,7 +156,7 @@ impl Restore {
             progress(done);
         }
         upload.end_archive().await?;
-        *expired = upload.expired_files();
+        *expired = upload.choose_expiries();
         Ok((self.count(), upload.finish().await?))
     }
 
@@ -211,7 +214,11 @@ impl Restore {
         steps.disinherit(&made).await?;
         steps.share(&self.source, made.ino).await?;
         metadata.apply(steps, made.ino).await?;
-        Ok((made.ino, expiry(&metadata.xattrs)?.filter(|expiry| expiry.sets_deadline())))
+        let is_kept = |expiry: &ExpiryChange| match expiry {
+            ExpiryChange::InsideAt { .. } => !self.inherits_expiry,
+            other => other.sets_deadline(),
+        };
+        Ok((made.ino, expiry(&metadata.xattrs)?.filter(is_kept)))
     }
 }
 

@@ -1,8 +1,8 @@
 //! Creates the hidden directory of a restore, and begins the upload into it.
 
 use super::plan::{Placement, Plan};
-use crate::restore::steps::StepSender;
-use crate::restore::upload::{Headroom, SavedAttributes, Upload};
+use crate::restore::steps::{StepSender, default_ttl};
+use crate::restore::upload::{ExpiryRules, Headroom, SavedAttributes, Upload};
 use crate::{Client, Error, Existing, TreePath};
 use bytes::Bytes;
 use keelfs_base::limits::{EXCHANGED_NAME_BYTES, RESTORED_BYTES_MAX};
@@ -47,7 +47,10 @@ impl Staging {
     /// `false` if an increment follows, because that may delete the excess.
     pub fn upload(&self, checks_limits: bool) -> Upload {
         let headroom = checks_limits.then(|| self.headroom());
-        Upload::new(self.steps.clone(), self.ino(), self.default_attributes(), headroom)
+        let attributes = self.default_attributes();
+        let kept_default_ttl = if self.plan.is_backup { Vec::new() } else { default_ttl(&attributes.xattrs) };
+        let expiry_rules = ExpiryRules { inherits: self.plan.inherits_expiry, kept_default_ttl };
+        Upload::new(self.steps.clone(), self.ino(), attributes, headroom, expiry_rules)
     }
 
     /// The inode of the hidden directory.

@@ -16,7 +16,6 @@ pub(super) enum FailedRestore {
 
 impl Staging {
     pub(super) async fn publish(&self, top: &Top) -> Result<(), FailedRestore> {
-        self.inherit_expiry(top).await.map_err(|failure| FailedRestore::TargetUnchanged(self.explain(&failure)))?;
         let published = match &self.plan.placement {
             Placement::Rename(to) => self.rename(to, top.quota).await,
             Placement::Exchange { .. } if self.only_adds() => self.add_missing_names().await,
@@ -27,13 +26,6 @@ impl Staging {
             Failure::Unknown => FailedRestore::OutcomeUnknown(self.explain(&failure)),
             _ => FailedRestore::TargetUnchanged(self.explain(&failure)),
         })
-    }
-
-    /// The files in a saved folder keep what they had there, as they do when the folder is moved.
-    async fn inherit_expiry(&self, top: &Top) -> Result<(), Failure> {
-        let has_attributes_of_target = self.only_adds() && matches!(self.plan.placement, Placement::Exchange { .. });
-        let is_saved_folder = top.is_folder && self.plan.is_backup && !has_attributes_of_target;
-        if self.plan.inherits_expiry && !is_saved_folder { self.steps.inherit_expiry(self.ino()).await } else { Ok(()) }
     }
 
     fn explain(&self, failure: &Failure) -> Error {

@@ -3,7 +3,6 @@
 use super::attributes::{SavedAttributes, Top, invalid};
 use super::names::IfFile;
 use super::tree::{Child, TOP, Upload};
-use crate::expiry::is_folder;
 use crate::restore::steps::{self, EPHEMERAL};
 use crate::restore::tasks::Failed;
 use keelfs_archive::{Item, MemberKind};
@@ -21,7 +20,7 @@ impl Upload {
         let node = match &member.kind {
             MemberKind::Directory { names } => {
                 let directory = self.ensure_directory(&member.path, IfFile::Replace).await?;
-                self.directories[directory].metadata = SavedAttributes::of(&member);
+                self.describe_directory(directory, SavedAttributes::of(&member));
                 if let Some(names) = names {
                     self.remove_unlisted(directory, names).await?;
                 }
@@ -46,6 +45,7 @@ impl Upload {
     /// After the last archive: give the directories their attributes, and then set all deadlines.
     pub async fn finish(mut self) -> Result<Top, Failed> {
         let top = self.split_off_target_attributes()?;
+        let inheriting = self.inheriting_directories();
         let deadlines = self.finish_directories().await?;
         self.tasks.wait_for_all().await?;
 
@@ -56,6 +56,10 @@ impl Upload {
             self.tasks.start_without_data(no_path_for_errors, task).await?;
         }
         self.tasks.wait_for_all().await?;
+
+        for ino in inheriting {
+            self.steps.inherit_expiry(ino).await.map_err(|failure| Failed { path: Vec::new(), why: failure.into() })?;
+        }
         Ok(top)
     }
 
@@ -66,7 +70,7 @@ impl Upload {
         let expiry = steps::expiry(xattrs).map_err(invalid(b""))?;
         xattrs
             .retain(|(name, _)| !steps::is_virtual(name, Virtual::Quota) && !steps::is_virtual(name, Virtual::Expires));
-        Ok(Top { quota, expiry, mtime: changes.mtime, is_folder: is_folder(xattrs) })
+        Ok(Top { quota, expiry, mtime: changes.mtime })
     }
 
     /// Start a task for each directory, which sets its attributes. Returns the deadlines of all inodes that remain.

@@ -22,8 +22,6 @@ pub struct Top {
     pub expiry: Option<ExpiryChange>,
     /// This is set after the hidden directory is deleted from an existing target, which changes the target's time.
     pub mtime: Option<TimeChange>,
-    /// The hidden directory has become a folder for temporary files.
-    pub is_folder: bool,
 }
 
 impl SavedAttributes {

@@ -91,7 +91,7 @@ impl Upload {
     ) -> Result<(), Failed> {
         if node == NewNode::Directory {
             let directory = self.ensure_directory(&path, IfFile::Replace).await?;
-            self.directories[directory].metadata = metadata;
+            self.describe_directory(directory, metadata);
             return Ok(());
         }
         let expiry = steps::expiry(&metadata.xattrs).map_err(invalid(&path))?;

@@ -22,11 +22,13 @@
 //! | `attributes`, `headroom` | what a restored inode gets, and how much the upload may create |
 //! | `tree` | the [`Upload`], with its names and inodes in memory |
 //! | `names` | adds, replaces and removes names, and creates directories (rule 3) |
+//! | `expiries` | which expiries the inodes get |
 //! | `files` | creates, writes and links all other inodes (rule 2) |
 //! | `archives` | takes the items of each archive, and finishes the tree after the last one (rules 4 and 5) |
 
 mod archives;
 mod attributes;
+mod expiries;
 mod files;
 mod headroom;
 mod names;
@@ -34,4 +36,4 @@ mod tree;
 
 pub use attributes::{SavedAttributes, Top};
 pub use headroom::{Headroom, above_quota, too_many_names};
-pub use tree::Upload;
+pub use tree::{ExpiryRules, Upload};

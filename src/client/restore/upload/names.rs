@@ -87,7 +87,13 @@ impl Upload {
         let directory = self.directories.len();
         let ino = Created::default();
         let metadata = SavedAttributes::of_new_directory();
-        self.directories.push(Directory { ino: ino.clone(), path: shortened(path), entries: HashMap::new(), metadata });
+        self.directories.push(Directory {
+            ino: ino.clone(),
+            path: shortened(path),
+            entries: HashMap::new(),
+            metadata,
+            is_described: false,
+        });
         let new_name = self.insert_entry(parent, path, Child::Directory(directory)).await?;
 
         let steps = self.steps.clone();

@@ -5,8 +5,9 @@
 
 use super::attributes::SavedAttributes;
 use super::headroom::Headroom;
-use crate::restore::steps::{self, StepSender};
+use crate::restore::steps::StepSender;
 use crate::restore::tasks::Tasks;
+use bytes::Bytes;
 use keelfs_fs::*;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ pub(super) const TOP: usize = 0;
 pub(super) type Created = Arc<SetOnce<Ino>>;
 
 /// Fills the hidden directory. Call [`Upload::add`] for each item, [`Upload::end_archive`] after each archive, and
-/// [`Upload::finish`] after the last one.
+/// [`Upload::choose_expiries`] and [`Upload::finish`] after the last one.
 pub struct Upload {
     pub(super) steps: StepSender,
     pub(super) tasks: Tasks,
@@ -31,9 +32,17 @@ pub struct Upload {
     pub(super) open: Option<OpenFile>,
     /// `None`: the limits are checked only when the tree is published.
     pub(super) headroom: Option<Headroom>,
+    pub(super) expiry_rules: ExpiryRules,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct ExpiryRules {
+    /// See [`Plan::inherits_expiry`](crate::restore::Plan::inherits_expiry).
+    pub inherits: bool,
+    /// The `default-ttl` of the target, if the archive cannot say whether its top had one.
+    pub kept_default_ttl: Vec<(Bytes, Bytes)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Child {
     /// A position in [`Upload::directories`].
     Directory(usize),
@@ -48,6 +57,8 @@ pub(super) struct Directory {
     pub(super) entries: HashMap<Box<[u8]>, Child>,
     /// What the directory gets after the last archive.
     pub(super) metadata: SavedAttributes,
+    /// Whether `metadata` comes from the archive or the snapshot.
+    pub(super) is_described: bool,
 }
 
 /// Any inode that is no directory.
@@ -74,10 +85,29 @@ pub(super) struct OpenFile {
 
 impl Upload {
     /// `metadata` is what the hidden directory gets unless an archive describes it.
-    pub fn new(steps: StepSender, hidden: Ino, metadata: SavedAttributes, headroom: Option<Headroom>) -> Upload {
-        let top =
-            Directory { ino: Arc::new(SetOnce::from(hidden)), path: Vec::new(), entries: HashMap::new(), metadata };
-        Upload { steps, tasks: Tasks::default(), directories: vec![top], files: Vec::new(), open: None, headroom }
+    pub fn new(
+        steps: StepSender,
+        hidden: Ino,
+        metadata: SavedAttributes,
+        headroom: Option<Headroom>,
+        expiry_rules: ExpiryRules,
+    ) -> Upload {
+        let top = Directory {
+            ino: Arc::new(SetOnce::from(hidden)),
+            path: Vec::new(),
+            entries: HashMap::new(),
+            metadata,
+            is_described: false,
+        };
+        Upload {
+            steps,
+            tasks: Tasks::default(),
+            directories: vec![top],
+            files: Vec::new(),
+            open: None,
+            headroom,
+            expiry_rules,
+        }
     }
 
     /// Returns the file's position.
@@ -93,18 +123,5 @@ impl Upload {
             at = *self.directories[directory].entries.get(name)?;
         }
         Some(at)
-    }
-
-    /// After the last archive: how many of the restored files have expired, and so will be deleted again at once.
-    pub fn expired_files(&self) -> usize {
-        let mut expired = 0;
-        let mut unvisited = vec![Child::Directory(TOP)];
-        while let Some(child) = unvisited.pop() {
-            match child {
-                Child::Directory(directory) => unvisited.extend(self.directories[directory].entries.values()),
-                Child::File(file) => expired += usize::from(steps::has_passed(self.files[file].expiry)),
-            }
-        }
-        expired
     }
 }

@@ -46,7 +46,11 @@ impl State {
         self.check_link(ino, parent, name, self.links_max())?;
         self.check_further_name(ino, parent)?;
         self.check_quotas_for_name(parent, Total::file(bytes))?;
-        self.add_link(entry, ino, parent, name)
+        let linked = self.add_link(entry, ino, parent, name);
+        if self.rules().expires_names() {
+            self.place(entry, ino, parent);
+        }
+        linked
     }
 
     /// Check that an inode can get this name, apart from quotas.
@@ -73,9 +77,6 @@ impl State {
 
         self.add_name(entry, parent, name, ino);
         self.update_metadata(entry, ino, |inode| inode.nlink = inode.nlink.saturating_add(1));
-        if self.rules().expires_names() {
-            self.place(entry, ino, parent);
-        }
         self.record_event_at(EventKind::Create, parent, name, ino);
         self.attributes_reply(ino)
     }

@@ -61,12 +61,13 @@ impl Call {
         Err(self.refuse(Errno::ENOTEMPTY, why))
     }
 
-    /// A `default-ttl` deletes the files that other users create later, whatever their permissions are.
+    /// A `default-ttl` deletes the files that other users create later, whatever their permissions are. Even its end
+    /// may do so, because it leaves these files to an outer folder.
     pub fn check_may_set_default_ttl(&self) -> Result<(), Errno> {
         if self.private_owner().is_some() || rights::may_remove_anything(self.tid, self.credentials) {
             return Ok(());
         }
-        let why = format!("user {} cannot set a default-ttl; ask root to set it", self.credentials.uid);
+        let why = format!("user {} cannot change a default-ttl; ask root to do so", self.credentials.uid);
         Err(self.refuse(Errno::EPERM, &why))
     }
 

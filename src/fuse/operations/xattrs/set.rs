@@ -9,7 +9,6 @@ use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::syntax::{self, Part, StagedCas, Virtual};
 use keelfs_fs::{AclKind, Command, ExpiryChange, Ino, Refusal};
-use keelfs_proxy::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::UNIX_EPOCH;
@@ -53,12 +52,6 @@ impl Call {
     async fn submit_attribute(&self, ino: Ino, command: Command, body: Bytes) -> Result<(), Errno> {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
-            Command::SetDefaultTtl { ttl_ns: None, .. }
-            | Command::SetInsideTtl { ttl_ns: 0, .. }
-            | Command::SetUnchangedTtl { ttl_ns: 0, .. } => {
-                self.check_owner_strictly(&self.ask_for_change(ask::attributes(ino)).await?)?;
-                self.submit(command).await.map(drop)
-            }
             Command::SetDefaultTtl { .. } | Command::SetInsideTtl { .. } | Command::SetUnchangedTtl { .. } => {
                 self.check_may_set_default_ttl()?;
                 self.submit(command).await.map(drop)

@@ -86,7 +86,11 @@ for restore in 'snapshot restore v /app' 'restore v.tar /app --then later.tar'; 
 done
 keelfs restore v.tar /app --replace
 
-# A scoped certificate may not list locks.
+# A scoped certificate may not list locks, but it may list expiries.
+set_attribute default-ttl '1h inside' mnt1/app/uploads
+touch mnt1/app/uploads/temporary
+says /uploads/temporary keelfs ttl --recursive / --tls key
+echo changed >mnt1/app/config
 exec 3<mnt1/app/config
 flock 3
 refused 'hold locks' keelfs snapshot restore s / --replace --tls key </dev/null

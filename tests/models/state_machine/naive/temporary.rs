@@ -15,10 +15,9 @@ impl Naive {
         directory.is_folder = is_inside && ttl_ns > 0;
         directory.renews = false;
 
-        // A name is spared if it is in a folder that it has not entered. But a new inner folder adopts temporary files.
+        // A name is spared if it is in a folder that it has not entered.
         for (directory, now) in self.folders() {
-            let has_lost_folder = before[&directory] == Some(ino) && now != Some(ino);
-            if now.is_some() && (has_lost_folder || before[&directory].is_none()) {
+            if now.is_some() && now != before[&directory] {
                 self.nodes[&directory].entries.clone().into_iter().for_each(|(_, entry)| self.keep(entry));
             }
         }
@@ -63,8 +62,10 @@ impl Naive {
 
     /// Returns whether the inode at the new name is spared by its folder.
     pub(super) fn check_move(&self, ino: Ino, old: Option<Ino>) -> Result<bool, Refusal> {
-        let shares_expiry = self.names(ino).len() > 1 && self.has_own_expiry(ino);
-        if shares_expiry && old.is_some_and(|old| !self.has_own_expiry(old)) {
+        let own = |ino: Ino| self.nodes[&ino].deadline.filter(|_| !self.nodes[&ino].is_temporary).unwrap_or(u64::MAX);
+        let session = |ino: Ino| self.nodes[&ino].ephemeral;
+        let outlasts = |old: Ino| own(old) > own(ino) || session(ino).is_some() && session(old) != session(ino);
+        if self.names(ino).len() > 1 && old.is_some_and(outlasts) {
             return Err(Refusal::TooManyLinks);
         }
         Ok(old.is_some_and(|old| !self.nodes[&old].is_temporary))

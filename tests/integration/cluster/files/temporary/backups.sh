@@ -25,7 +25,7 @@ is '3600 inside' attribute default-ttl mnt1/copy/tmp
 keelfs restore full.tar /app --then moved.tar --replace
 is "$saved" expiries /app
 
-# Without their folder, the files are kept. In a folder, they keep their saved expiry, or get the folder's.
+# Without their folder, the files are kept. In another place of a folder, they get its full time.
 keelfs restore dir.tar /rescued
 is '' expiries /rescued
 keelfs restore dir.tar /app/tmp/again
@@ -44,6 +44,12 @@ mkdir mnt1/inbox
 set_attribute default-ttl '1h inside' mnt1/inbox
 keelfs restore plain.tar /inbox
 is folder:/file expiries /inbox
+rm mnt1/inbox/file
+tar -C mnt1/app/leaves -c . | keelfs restore - /inbox
+is folder:/file expiries /inbox
+set_attribute default-ttl '9h inside' mnt1/inbox
+keelfs restore dir.tar /inbox/dir
+test "$(keelfs ttl /inbox/dir/file)" -gt 3600
 keelfs restore plain.tar /app/tmp/kept --no-expiry
 keelfs snapshot restore moved /app/tmp/dir --to /app/tmp/kept/dir --no-expiry
 is '' expiries /app/tmp/kept
@@ -60,6 +66,23 @@ rm -r mnt1/app/tmp/{back,permanent}
 keelfs snapshot restore linked /app --replace
 is "$before" expiries /app
 is "$inodes" stat -c %i mnt1/app/tmp/{own,dir/file}
+
+# With --missing, the live folders below the target count. A spared hard link stays spared.
+mkdir -p mnt1/{site,mirror}/uploads
+echo a | tee mnt1/site/{linked,renewed}
+ln mnt1/site/linked mnt1/site/uploads/
+ln mnt1/site/{renewed,backup}
+set_attribute default-ttl '1h inside' mnt1/site/uploads
+set_attribute default-ttl '9h inside' mnt1/mirror/uploads
+touch mnt1/site/uploads/photo
+keelfs snapshot create site
+rm mnt1/site/{uploads/*,backup}
+set_attribute ttl 1h mnt1/site/renewed
+keelfs snapshot restore site /site --missing
+is 'own:/renewed folder:/uploads/photo' expiries /site
+keelfs snapshot restore site /site --to /mirror --missing
+is 'folder:/uploads/linked folder:/uploads/photo' expiries /mirror
+test "$(keelfs ttl /mirror/uploads/photo)" -gt 3600
 
 # An incremental backup notices the end of the folder.
 keelfs backup /copy --to before.tar

@@ -53,6 +53,9 @@ for mount in mnt1 behind; do
             grep -E 'cross-device|Too many links' said
             has_no_expiry $document
         done
+        echo equal >downloads/longer
+        set_attribute ttl 90d downloads/longer
+        refused 'Too many links' ln -f downloads/{download,longer}
         replace_as_jdupes keep/document downloads/document
         set_attribute ephemeral session keep/1
         refused 'cross-device' ln keep/1 downloads/

@@ -166,7 +166,11 @@ class Model:
         file, replaced = self.tree[old], self.tree.get(new)
         if new.is_relative_to(old) or (replaced and (replaced is file or replaced.is_directory or file.is_directory)):
             return
-        spreads = replaced and file.is_own and not replaced.is_own and len(self.names(file)) > 1
+        # The model does not know which of two equal durations has begun earlier.
+        if replaced and replaced.is_own and replaced.hours == file.hours:
+            return
+        outlasts = replaced and (not replaced.is_own or (replaced.hours or 0) > (file.hours or 0))
+        spreads = outlasts and file.is_own and len(self.names(file)) > 1
         assert as_user(0, lambda: os.rename(local(old), local(new))) == (errno.EMLINK if spreads else 0)
         if spreads:
             return
@@ -193,18 +197,17 @@ class Model:
         file.hours, file.is_own = hours or None, hours > 0
 
     def set_default(self) -> None:
-        path, user = self.any_path(is_directory=True), self.random.choice([0, *USERS])
+        path, user = self.any_path(is_directory=True), self.random.choice([0, 0, 0, *USERS])
         hours = self.random.choice([0, *range(9)])
         file, word = self.tree[path], self.random.choice(["inside", "unchanged"])
         error = as_user(user, lambda: os.setxattr(local(path), "keelfs.default-ttl", f"{hours}h {word}".encode()))
-        assert (error == 0) == (user == 0 or (hours == 0 and user == file.owner))
+        assert (error == 0) == (user == 0)
         if error:
             return
         former_folders = {name: self.folder(name) for name in self.below(path)}
         file.folder_hours, file.renews = hours or None, word == "unchanged"
         for name, former in former_folders.items():
-            has_lost_folder = former is file and self.folder(name) is not file
-            if self.folder(name) and (has_lost_folder or not former):
+            if self.folder(name) and self.folder(name) is not former:
                 self.spare(self.tree[name])
         self.change(file)
         if hours:

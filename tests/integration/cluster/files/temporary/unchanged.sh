@@ -59,6 +59,15 @@ no_match expired said
 is none keelfs ttl --recursive /saved
 test -e mnt1/saved/locked
 
+# A rollback does not replace a file that was spared since by a copy that expires at once.
+set_attribute ttl 0 mnt1/copy/locked
+for path in /copy /copy/locked; do
+    refused 'would delete /copy/locked' keelfs snapshot restore late $path --replace --force --dry-run
+    refused 'would delete /copy/locked' keelfs snapshot restore late $path --replace --force
+done
+keelfs snapshot restore late /copy --replace --force --delete-expiring
+soon test ! -e mnt1/copy/locked
+
 # The permission to write does not suffice for a default.
 chmod 755 .
 mkdir -m 777 mnt1/team
@@ -70,11 +79,11 @@ set_attribute default-ttl '9h unchanged' mnt1/team
 refused 'not permitted' as_user 0
 refused 'not permitted' setpriv --reuid 1000 --regid 1000 --clear-groups setfattr -x user.keelfs.default-ttl mnt1/team
 
-# Even the owner may only end it, because it would delete what root stores there later.
+# Nor does ownership, because it would delete what root stores there later.
 chown 1000 mnt1/team
 refused 'not permitted' as_user '1h unchanged'
 refused 'not permitted' as_user '1h own'
-as_user 0
+refused 'not permitted' as_user 0
 # Root in a container lacks CAP_SYS_ADMIN, but may remove every file.
 as_root_without() { setpriv --bounding-set "$1" --inh-caps "$1" setfattr -n keelfs.default-ttl -v '1h unchanged' mnt1/team; }
 refused '' as_root_without -fowner

@@ -1,0 +1,100 @@
+//! Decides which expiries the restored inodes get.
+//!
+//! A *saved folder* is a folder for temporary files that the archive or the snapshot describes. Its files keep what they
+//! had there. At another path than the saved one, all other files lose the deadline of their former folder, and get
+//! that of the folder in which they arrive, as in a move.
+
+use super::attributes::SavedAttributes;
+use super::names::IfFile;
+use super::tree::{Child, Directory, TOP, Upload};
+use crate::expiry::is_folder;
+use crate::restore::steps::{self, is_virtual};
+use crate::restore::tasks::Failed;
+use bytes::Bytes;
+use keelfs_fs::syntax::Virtual;
+use keelfs_fs::{ExpiryChange, Ino};
+use std::collections::HashSet;
+
+impl Directory {
+    fn is_saved_folder(&self) -> bool {
+        self.is_described && is_folder(&self.metadata.xattrs)
+    }
+}
+
+impl Upload {
+    /// Let the directory at `path` stand in for a live folder, to which only missing names are added.
+    pub async fn stand_in_for_folder(&mut self, path: &[u8], default_ttl: Vec<(Bytes, Bytes)>) -> Result<(), Failed> {
+        let directory = self.ensure_directory(path, IfFile::Fail).await?;
+        self.directories[directory].metadata.xattrs = default_ttl;
+        Ok(())
+    }
+
+    pub(super) fn describe_directory(&mut self, directory: usize, metadata: SavedAttributes) {
+        self.directories[directory].metadata = metadata;
+        self.directories[directory].is_described = true;
+    }
+
+    /// Call this after the last archive. Returns how many of the restored files have expired, and so will be deleted
+    /// again at once.
+    pub fn choose_expiries(&mut self) -> usize {
+        let top = &mut self.directories[TOP];
+        if !self.expiry_rules.kept_default_ttl.is_empty() && steps::default_ttl(&top.metadata.xattrs).is_empty() {
+            top.metadata.xattrs.append(&mut self.expiry_rules.kept_default_ttl);
+            top.is_described = false;
+        }
+
+        let (in_saved_folders, outside) = self.split_by_saved_folders();
+        if self.expiry_rules.inherits {
+            for child in outside.difference(&in_saved_folders) {
+                self.drop_folder_deadline(*child);
+            }
+        }
+        let has_passed =
+            |child: &&Child| matches!(child, Child::File(file) if steps::has_passed(self.files[*file].expiry));
+        outside.union(&in_saved_folders).filter(has_passed).count()
+    }
+
+    /// The inodes with a name in a saved folder, and those with a name elsewhere.
+    fn split_by_saved_folders(&self) -> (HashSet<Child>, HashSet<Child>) {
+        let mut inside = HashSet::new();
+        let mut outside = HashSet::new();
+        let mut unvisited = vec![(Child::Directory(TOP), false)];
+        while let Some((child, is_inside)) = unvisited.pop() {
+            let side = if is_inside { &mut inside } else { &mut outside };
+            side.insert(child);
+            if let Child::Directory(directory) = child {
+                let directory = &self.directories[directory];
+                let has_entries_inside = is_inside || directory.is_saved_folder();
+                unvisited.extend(directory.entries.values().map(|entry| (*entry, has_entries_inside)));
+            }
+        }
+        (inside, outside)
+    }
+
+    fn drop_folder_deadline(&mut self, child: Child) {
+        let is_of_folder = |expiry| matches!(expiry, Some(ExpiryChange::InsideAt { .. }));
+        match child {
+            // The file has a provisional deadline, which must be removed.
+            Child::File(file) if is_of_folder(self.files[file].expiry) => {
+                self.files[file].expiry = Some(ExpiryChange::Clear);
+            }
+            Child::File(_) => {}
+            Child::Directory(directory) => {
+                let xattrs = &mut self.directories[directory].metadata.xattrs;
+                if steps::expiry(xattrs).is_ok_and(is_of_folder) {
+                    xattrs.retain(|(name, _)| !is_virtual(name, Virtual::Expires));
+                }
+            }
+        }
+    }
+
+    /// The directories below which restored inodes inherit an expiry: the top, and the stand-ins for live folders.
+    pub(super) fn inheriting_directories(&self) -> Vec<Ino> {
+        let inherits = |(position, directory): &(usize, &Directory)| {
+            let is_start = *position == TOP || is_folder(&directory.metadata.xattrs);
+            self.expiry_rules.inherits && is_start && !directory.is_saved_folder()
+        };
+        let directories = self.directories.iter().enumerate().filter(inherits);
+        directories.filter_map(|(_, directory)| directory.ino.get().copied()).collect()
+    }
+}
