@@ -73,14 +73,18 @@ async fn check_one_meaning(remote: &Remote, path: &TreePath) -> ExitResult {
         return Ok(());
     }
     let Some((mount, as_local_path)) = local_meaning(path) else { return Ok(()) };
-    if let Some(origin) = &mount.origin
-        && remote.cluster().await?.as_u128() != origin.cluster
-    {
+    // Programs can use no file of a mount that does not answer.
+    let Some(origin) = &mount.origin else { return Ok(()) };
+    if remote.cluster().await?.as_u128() != origin.cluster {
         return Ok(());
     }
     let scope = TreePath::new(&remote.client().scope())?;
     let other = as_local_path.and_then(|whole| in_scope(&whole, &scope));
     if other.as_ref() == Some(path) {
+        return Ok(());
+    }
+    // The local walk has followed the symbolic links of the tree too.
+    if other.is_some() && remote.tree().await?.real_directory(path).await.ok() == other {
         return Ok(());
     }
 

@@ -228,7 +228,7 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
 
     // The mount owns the proxy, so a strong reference in the proxy's callback would be a cycle.
     let weak = Arc::downgrade(mounted);
-    let open_files = move || weak.upgrade().map(|mounted| mounted.files.handles().open_inodes()).unwrap_or_default();
+    let open_files = move || weak.upgrade().map(|mounted| list_open_files(&mounted)).unwrap_or_default();
     proxy.list_open_files_with(Box::new(open_files));
 
     // The mount cannot safely make the kernel drop a cached name. FUSE has two notifications for that, but the first
@@ -274,4 +274,11 @@ fn config() -> Config {
     config.n_threads = Some(EVENT_LOOPS);
     config.clone_fd = true;
     config
+}
+
+/// The form in which a mount reports its open files: all of them, and then once more those that are only read.
+fn list_open_files(mounted: &Mounted) -> Vec<keelfs_fs::Ino> {
+    let open = mounted.files.handles().open_inodes();
+    let only_read = open.iter().filter(|ino| mounted.fencing.open_files().is_only_read(**ino));
+    open.iter().chain(only_read).copied().collect()
 }

@@ -119,5 +119,6 @@ pub enum Gap {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenFiles {
     pub label: String,
+    /// A file that is open only for reading is listed twice. A mount of 0.12.0 lists each file once.
     pub files: Vec<Ino>,
 }

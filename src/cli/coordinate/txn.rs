@@ -157,13 +157,14 @@ async fn check_not_link(tree: &Client, path: &TreePath, items: &[TxnItem<TreePat
         _ => return Ok(()),
     }
 
-    // A deployment that switches `current` to another directory means the link itself.
+    // A deployment that switches `current` to another directory means the link itself, and so does the release of a
+    // lock that is a link to nowhere.
     let changes_link = items.iter().any(|item| match item {
         TxnItem::Rename(from, to) => from == path || to == path,
         TxnItem::Remove(removed) => removed == path,
         _ => false,
     });
-    if changes_link && paths::leads_to_directory(tree, path).await == Some(true) {
+    if changes_link && paths::leads_to_directory(tree, path).await != Some(false) {
         return Ok(());
     }
     Err(ExitError::usage(format!(

@@ -2,7 +2,8 @@
 //!
 //! A program keeps the old file if its file is replaced. What it writes there is lost, and its lock no longer keeps out
 //! the programs that open the new file. So a restore goes on despite a sign only if its user [tolerates](Tolerated)
-//! that. The *kept* inodes, which the restore leaves as they are, give no sign.
+//! that. The *kept* inodes, which the restore leaves as they are, give a sign only while they are open for writing: their
+//! mount may have changes that the cluster has not seen yet.
 //!
 //! Opening a file writes no log entry, so each node is asked for the open files of the mounts that are connected to it.
 
@@ -110,9 +111,17 @@ async fn mounts_with_open_files(client: &Client, target: &TreePath, kept: &HashS
     if !mounts.is_empty() {
         let tree = effects::list(client, Some(top)).await.map_err(failed)?;
         // A program that only lists a directory, such as `find`, loses nothing.
-        let files = tree.values().filter(|file| file.kind != FileKind::Directory && !kept.contains(&file.ino));
+        let files = tree.values().filter(|file| file.kind != FileKind::Directory);
         let inside: HashSet<Ino> = files.map(|file| file.ino).collect();
-        mounts.retain(|mount| mount.files.iter().any(|file| inside.contains(file)));
+        mounts.retain(|mount| {
+            let only_read = repeated(&mount.files);
+            mount.files.iter().any(|file| inside.contains(file) && !(kept.contains(file) && only_read.contains(file)))
+        });
     }
     Ok(mounts.into_iter().map(|mount| mount.label).collect())
+}
+
+fn repeated(files: &[Ino]) -> HashSet<Ino> {
+    let mut seen = HashSet::new();
+    files.iter().copied().filter(|file| !seen.insert(*file)).collect()
 }

@@ -109,6 +109,15 @@ impl OpenFiles {
         self.0.lock().insert((ino, handle), file);
     }
 
+    /// Whether the file is open, and each of its handles is read-only.
+    pub fn is_only_read(&self, ino: Ino) -> bool {
+        self.0.lock().range(handles_of(ino)).next().is_some() && !self.is_open_for_writing(ino)
+    }
+
+    pub fn is_open_for_writing(&self, ino: Ino) -> bool {
+        self.0.lock().range(handles_of(ino)).any(|(_, file)| !matches!(file.opener, Opener::Thread(_)))
+    }
+
     pub(crate) fn note_failed_write_back(&self, ino: Ino) {
         for (_, file) in self.0.lock().range_mut(handles_of(ino)) {
             file.has_failed_write_back = true;

@@ -3,9 +3,12 @@
 
 use crate::callers::process::Ticks;
 use keelfs_fs::{Ino, Location};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
+/// A fallback follows its failure at once. A source that is left behind must not lock programs out of the target.
+const FALLBACK_TIME: Duration = Duration::from_mins(1);
 /// Nothing reports that another mount has deleted a source, so the oldest renames are dropped beyond this number.
 const RENAMES_MAX: usize = 1000;
 /// The same for the readers of one source.
@@ -25,6 +28,8 @@ pub struct FailedRename {
     pub renamer: Seen,
     /// The process groups that have opened the source for reading since the failure.
     pub readers: Vec<Seen>,
+    /// When the rename has last failed, or its source was last opened.
+    used: Instant,
 }
 
 #[derive(Default)]
@@ -32,22 +37,24 @@ pub struct FailedRenames(Mutex<VecDeque<FailedRename>>);
 
 impl FailedRenames {
     pub fn insert(&self, source: Ino, target: Location, renamer: Seen) {
-        let mut renames = self.0.lock();
+        let mut renames = self.recent();
         // A program may try the rename again in the middle of its copy.
         let same = renames.iter_mut().find(|rename| rename.source == source && rename.target == target);
         if let Some(rename) = same {
             rename.renamer = renamer;
+            rename.used = Instant::now();
             return;
         }
         if renames.len() >= RENAMES_MAX {
             renames.pop_front();
         }
-        renames.push_back(FailedRename { source, target, renamer, readers: Vec::new() });
+        renames.push_back(FailedRename { source, target, renamer, readers: Vec::new(), used: Instant::now() });
     }
 
     /// `reader` is called only if the file is the source of a failed rename.
     pub fn note_reader(&self, file: Ino, reader: impl Fn() -> Seen) {
-        for FailedRename { readers, .. } in self.0.lock().iter_mut().filter(|rename| rename.source == file) {
+        for FailedRename { readers, used, .. } in self.recent().iter_mut().filter(|rename| rename.source == file) {
+            *used = Instant::now();
             let reader = reader();
             readers.retain(|other| other.id != reader.id);
             if readers.len() >= READERS_MAX {
@@ -58,10 +65,16 @@ impl FailedRenames {
     }
 
     pub fn matching(&self, is_wanted: impl Fn(&FailedRename) -> bool) -> Vec<FailedRename> {
-        self.0.lock().iter().filter(|rename| is_wanted(rename)).cloned().collect()
+        self.recent().iter().filter(|rename| is_wanted(rename)).cloned().collect()
     }
 
     pub fn remove(&self, source: Ino) {
         self.0.lock().retain(|rename| rename.source != source);
+    }
+
+    fn recent(&self) -> MutexGuard<'_, VecDeque<FailedRename>> {
+        let mut renames = self.0.lock();
+        renames.retain(|rename| rename.used.elapsed() < FALLBACK_TIME);
+        renames
     }
 }

@@ -90,6 +90,10 @@ impl SharedNames {
         }
     }
 
+    pub fn clear(&mut self) {
+        self.records.clear();
+    }
+
     pub fn note_not_cached(&mut self) {
         for name in &mut self.records {
             name.is_cached = false;

@@ -226,11 +226,11 @@ pub fn is_down_against_orders(unit: &Unit) -> ExitResult<Option<bool>> {
     Ok(Some(is_start && (unit.state == "failed" || last["JOB_RESULT"] == "dependency")))
 }
 
-/// Whether the journal shows that the last completed run has ended without an error. The unit's own `Result` is reset
+/// Whether the journal shows that the last completed run has ended with an error. The unit's own `Result` is reset
 /// by the next start.
-pub fn has_last_succeeded(unit: &Unit) -> ExitResult<bool> {
+pub fn has_last_failed(unit: &Unit) -> ExitResult<bool> {
     let ends = [&*format!("MESSAGE_ID={SUCCESS_MESSAGE}"), &*format!("MESSAGE_ID={FAILURE_MESSAGE}")];
-    Ok(last_message(unit, &ends)?.is_some_and(|last| last["MESSAGE_ID"] == SUCCESS_MESSAGE))
+    Ok(last_message(unit, &ends)?.is_some_and(|last| last["MESSAGE_ID"] == FAILURE_MESSAGE))
 }
 
 /// The last message of systemd about the unit in this boot that has one of these values of a field.

@@ -59,7 +59,7 @@ fn has_failed(unit: &Unit) -> ExitResult<bool> {
 
 /// `Restart=always` also repeats a command that ends without an error, which is no fault.
 fn has_just_crashed(unit: &Unit) -> ExitResult<bool> {
-    Ok(unit.was_restarted && is_younger(unit, RUN_TIME_MIN_AFTER_CRASH) && !units::has_last_succeeded(unit)?)
+    Ok(unit.was_restarted && is_younger(unit, RUN_TIME_MIN_AFTER_CRASH) && units::has_last_failed(unit)?)
 }
 
 /// The node is exempt, because its own report says whether it is ready.

@@ -8,8 +8,8 @@
 //!
 //! So the process whose rename has failed cannot remove the target. A *copier* cannot write, create or replace the
 //! target either. That is each process whose group has since opened the source for reading: rsync and pipes read in one
-//! process, and write in another. Both rules end when the condition is set again or removed, or the source is deleted.
-//! The source itself stays usable, because Java opens it to set its attributes.
+//! process, and write in another. Both rules end when the condition is set again or removed, when the source is deleted,
+//! or a minute after its last use. The source itself stays usable, because Java opens it to set its attributes.
 
 use crate::callers::UNKNOWN_THREAD;
 use crate::callers::process::{Process, Ticks};
@@ -19,7 +19,7 @@ use bytes::Bytes;
 use fuser::Errno;
 use keelfs_base::proc;
 use keelfs_fs::syntax::{self, Virtual};
-use keelfs_fs::{FileKind, Ino, Location};
+use keelfs_fs::{Ino, Location};
 use keelfs_proxy::ask;
 use std::ffi::OsStr;
 
@@ -91,7 +91,7 @@ impl Call {
     /// The request to open a file has no name. Whether the kernel may have reached this file through `name`.
     async fn may_be_found_at(&self, ino: Ino, name: &Location) -> Result<bool, Errno> {
         match self.ask_for_change(ask::lookup(name.parent, name.name.clone())).await {
-            Ok(found) if found.ino == ino || found.kind == FileKind::Symlink => Ok(true),
+            Ok(found) if found.ino == ino => Ok(true),
             // The file may have been replaced since the kernel's lookup. A copy into it would seem to succeed.
             Ok(_) | Err(Errno::ENOENT | Errno::ESTALE) => {
                 Ok(self.ask_for_change(ask::attributes(ino)).await?.nlink == 0)

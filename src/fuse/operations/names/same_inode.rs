@@ -15,10 +15,11 @@
 //! * Hidden callers cannot be told apart, so `ESTALE` could hit both tries of a reader. They get the inode with
 //!   [another node id](crate::kernel_cache::directory_nodes) instead. The kernel then sends the rename, and the cluster
 //!   refuses it. The price is that programs which already use the old node do not share its cached pages and watches.
+//!   Where they would lose more than that, hidden callers get `ESTALE` too.
 
 use crate::callers::{UNKNOWN_THREAD, intent};
 use crate::kernel_cache::rename_sources::{Lookups, Source};
-use crate::kernel_cache::shared_names::SharedName;
+use crate::kernel_cache::shared_names::{SharedName, SharedNames};
 use crate::operations::call::Call;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{Attributes, FileKind, Location};
@@ -46,17 +47,25 @@ impl Call {
         let shared =
             self.inodes().and_then(ino, |inode| Some(inode.shared_names()?.possible_sources(at, self.caller())));
         let shared = shared.unwrap_or_default();
+        let is_hidden = self.tid == UNKNOWN_THREAD;
         // Boxed: most requests do not need these futures.
-        if self.tid == UNKNOWN_THREAD && !shared.is_empty() {
+        if is_hidden && !shared.is_empty() && self.may_have_two_nodes(found) {
             return Ok(Box::pin(self.nodes_at_lost_names(shared, at, found)).await);
         }
 
         let looked_up = previous.and_then(|lookups| lookups.name_of(ino, at));
-        let cached = || shared.into_iter().rfind(|name| name.is_cached).map(|name| name.at);
+        let cached = || shared.into_iter().rfind(|name| name.is_cached || is_hidden).map(|name| name.at);
         if let Some(from) = looked_up.or_else(cached).filter(|from| from != at) {
             Box::pin(self.restart_if_moved(from, at, found)).await?;
         }
         Ok(Vec::new())
+    }
+
+    /// Each node has its own dirty pages, pipe and socket, and for a directory its own locks and mounts.
+    fn may_have_two_nodes(&self, found: &Attributes) -> bool {
+        let is_read_only_file =
+            || found.kind == FileKind::File && !self.mounted.fencing.open_files().is_open_for_writing(found.ino);
+        found.kind == FileKind::Symlink || is_read_only_file()
     }
 
     async fn nodes_at_lost_names(&self, sources: Vec<SharedName>, at: &Location, found: &Attributes) -> Vec<INodeNo> {
@@ -80,7 +89,8 @@ impl Call {
 
         // If the kernel had a file at the target, it ignores this error, and repeats only the lookup. That must fail
         // too, so the source stays recorded for the caller until its rename really starts again.
-        self.inodes().and_then(found.ino, |inode| inode.shared_names().map(|names| names.note_not_cached()));
+        let end_sharing = if self.tid == UNKNOWN_THREAD { SharedNames::clear } else { SharedNames::note_not_cached };
+        self.inodes().and_then(found.ino, |inode| inode.shared_names().map(end_sharing));
         self.mounted.kernel.rename_sources().note(self.tid, Source { ino: found.ino, at: from });
         self.mounted.kernel.expect_restart(target.parent, self.proxy().has_lease());
         Err(Errno::ESTALE)

@@ -65,7 +65,7 @@ for machine in keel1 keel3; do
 done
 # With a start in the future, a service stays new.
 new='ActiveState=active SubState=running ActiveEnterTimestampMonotonic=9000000000000000'
-for state in 'ActiveState=inactive Job=7' ActiveState=activating "$new NRestarts=4" ActiveState=failed; do
+for state in 'ActiveState=inactive Job=7' ActiveState=activating ActiveState=failed; do
     # shellcheck disable=SC2086 # a list of properties
     unit keel3 app.service $state
     waits_for 'node 3 (keel3) does not run app.service'
@@ -81,9 +81,12 @@ waits_for 'node 3 (keel3) does not run app.service'
 refused 'node 1 (keel1) has only just started app.service' ssh keel2 keelfs reboot --timeout 0
 unit keel1 app.service ActiveState=active
 
-# A service that is repeated after each success has not crashed.
+# A service that is repeated after each success has not crashed, even if the journal omits successes.
 # shellcheck disable=SC2086 # a list of properties
 unit keel3 app.service $new NRestarts=4
+gets_turn
+prints_always keel3 journalctl '{"MESSAGE_ID": "d9b373ed55a64feb8242e02dbe79a49c"}'
+waits_for 'node 3 (keel3) does not run app.service'
 prints_always keel3 journalctl '{"MESSAGE_ID": "7ad2d189f7e94e70a38c781354912448"}'
 gets_turn
 

@@ -74,6 +74,13 @@ keelfs snapshot restore s /www/lock --replace </dev/null
 exits_with 1 flock --nonblock mnt1/www/lock true
 exec 3<&-
 
+# A writer may have changes that the cluster has not seen yet, as in a mapping.
+exec 3<>mnt1/www/lock
+for path in /www /www/lock; do
+    refused 'files open' keelfs snapshot restore s $path --replace </dev/null
+done
+exec 3<&-
+
 # The file of `keelfs lock` is always replaced, which only the nodes know.
 refused 'hold locks' keelfs lock /www/lock -- keelfs snapshot restore s /www --replace </dev/null
 is lock ls -A mnt1/www

@@ -53,6 +53,10 @@ refused 'symbolic link' keelfs txn --if "/link=$version" --write /result=/dev/nu
 test ! -e mnt1/result
 keelfs txn --if "/link=$version" --mv /settings=/link
 
+# So can a link that leads nowhere, as a lock does.
+ln -s host:7 mnt1/taken
+keelfs txn --if "/taken=$(keelfs stat /taken --version-only)" --rm /taken
+
 # The tree has the path of the mount point too, so an absolute path could mean two files, whichever of them exist.
 twin=mnt1$PWD/mnt1
 mkdir -p "$twin" "mnt1$PWD/alias"
@@ -76,3 +80,10 @@ mkdir "mnt1$PWD/same"
 mounted same "$NODE1:$PWD/same"
 echo one | keelfs write "$PWD/same/file"
 is one cat same/file
+
+# So has a local link to the same path of the tree, also through a link in the tree.
+mkdir -p "mnt1$PWD/site/v2"
+ln -s v2 "mnt1$PWD/site/current"
+ln -s "mnt1$PWD/site" site
+echo two >site/current/file
+is two keelfs read "$PWD/site/current/file"
