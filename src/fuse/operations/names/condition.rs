@@ -19,7 +19,7 @@ use bytes::Bytes;
 use fuser::Errno;
 use keelfs_base::proc;
 use keelfs_fs::syntax::{self, Virtual};
-use keelfs_fs::{Ino, Location};
+use keelfs_fs::{FileKind, Ino, Location};
 use keelfs_proxy::ask;
 use std::ffi::OsStr;
 
@@ -92,12 +92,21 @@ impl Call {
     async fn may_be_found_at(&self, ino: Ino, name: &Location) -> Result<bool, Errno> {
         match self.ask_for_change(ask::lookup(name.parent, name.name.clone())).await {
             Ok(found) if found.ino == ino => Ok(true),
+            Ok(found) if found.kind == FileKind::Symlink => self.may_lead_to(found.ino, ino).await,
             // The file may have been replaced since the kernel's lookup. A copy into it would seem to succeed.
             Ok(_) | Err(Errno::ENOENT | Errno::ESTALE) => {
                 Ok(self.ask_for_change(ask::attributes(ino)).await?.nlink == 0)
             }
             Err(errno) => Err(errno),
         }
+    }
+
+    /// Only the kernel can resolve a link, so this compares the last name of its target with that of the file.
+    async fn may_lead_to(&self, link: Ino, file: Ino) -> Result<bool, Errno> {
+        let target = self.ask_for_change(ask::read_link(link)).await?;
+        let Ok(path) = self.ask_for_change(ask::path(file)).await else { return Ok(true) };
+        let is_slash = |byte: &u8| *byte == b'/';
+        Ok(target.rsplit(is_slash).next() == path.rsplit(is_slash).next())
     }
 
     async fn refuse_if_conditional(&self, source: Ino) -> Result<(), Errno> {

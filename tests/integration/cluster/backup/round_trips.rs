@@ -217,7 +217,11 @@ fn a_tree_is_saved_under_load_and_restored_elsewhere() {
     }
     fill(&tree);
     xattr::set(&tree.join("shared"), "default-ttl", "1h own").expect("a default expiry");
+    // A file gets its expiry before its further names, and gets these in its own directory.
+    fs::remove_file(tree.join("links/large")).expect("a removal");
     xattr::set(&tree.join("large"), "expires", "4102444800").expect("an expiry");
+    fs::hard_link(tree.join("large"), tree.join("link")).expect("a link");
+    fs::rename(tree.join("link"), tree.join("links/large")).expect("a move");
 
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {

@@ -196,6 +196,7 @@ def refused_moves():
 
     new.write_text("mine")
     config.write_text("first")
+    (HERE / "unrelated").touch()
     (HERE / "link").symlink_to("config")
     outdated = os.getxattr(config, "keelfs.version")
     (THERE / "config").write_text("theirs")
@@ -209,6 +210,7 @@ def refused_moves():
         assert error_of(shutil.move, new, target) == errno.EBUSY
         assert config.read_text() == "theirs"
         assert not (HERE / "deleted").exists()
+        (HERE / "unrelated").write_text("mine")
     assert error_of(copy_beside_and_rename) == errno.EBUSY
     assert subprocess.call(["tee", config], stdin=subprocess.DEVNULL) == 1
     assert error_of(config.unlink) == errno.EBUSY

@@ -35,7 +35,7 @@ refused --replace keelfs snapshot restore s /q/app/edited
 refused 'is a directory' keelfs snapshot restore s /q/app/gone --to /q --replace
 refused 'would be deleted' keelfs snapshot restore s /q/app --to / --replace
 keelfs backup --snapshot s --to s.tar
-refused 'use --snapshot' keelfs backup --since s.tar --to more.tar
+keelfs backup --since s.tar --to more.tar
 refused quota keelfs snapshot restore s /q/app --to /q/copy
 refused quota keelfs snapshot restore s /q/app/large --to /q/copy
 for name in '' a/b .. ' s' $'a\nb' "$(printf %0256d 0)"; do

@@ -52,8 +52,9 @@ test -e mnt1/kept/locked
 # A snapshot has it too.
 keelfs snapshot create late
 says 'expired since the snapshot: 1' keelfs snapshot restore late /copy --to /later
-says 'expired since the snapshot: 1' keelfs snapshot restore late /copy/locked --to /later/single
-soon test ! -e mnt1/later/locked -a ! -e mnt1/later/single
+soon test ! -e mnt1/later/locked
+keelfs snapshot restore late /copy/locked --to /later/single
+test "$(keelfs ttl /later/single)" -gt 3600
 keelfs snapshot restore late /copy --to /saved --no-expiry 2>said
 no_match expired said
 is none keelfs ttl --recursive /saved

@@ -13,10 +13,10 @@ for mount in mnt1 behind; do
     file=$mount/$mount/$'-a "b"\n\xff'
     seen=mnt1/${file#*/}
     echo old >"$file"
+    set_attribute expires 4000000050 "$file"
     ln "$file" "$mount/$mount/link"
     chown 7:8 "$file"
     setfacl -m u:1000:rw,o::- "$file"
-    set_attribute expires 4000000050 "$file"
     before=$(identity "$file")
     for size in 0 1 65408 65409 1048576 1048577 5000000; do
         cat "$file" >old

@@ -50,7 +50,7 @@ wait "$listing"
 
 # The last known permissions of a mount point grant nothing.
 mkdir near
-"${IN_NETWORK[@]}" keelfs mount "$KEELFS_NODES" near --background --log near.log
+"${IN_NETWORK[@]}" keelfs mount "$KEELFS_NODES" near --background --log near.log -o nosharecache
 mounts+=("$PWD/near")
 chmod 700 near/private
 as_nobody cat bound/file >read.out 2>&1 &

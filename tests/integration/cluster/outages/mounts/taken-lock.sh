@@ -4,7 +4,7 @@
 mounted_behind_cable hard
 mount=$(mount_process away)
 mkdir away/app near
-"${IN_NETWORK[@]}" keelfs mount "$KEELFS_NODES" near --background --log near.log
+"${IN_NETWORK[@]}" keelfs mount "$KEELFS_NODES" near --background --log near.log -o nosharecache
 mounts+=("$PWD/near")
 stubborn plain
 stubborn flock
