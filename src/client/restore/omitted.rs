@@ -1,8 +1,8 @@
 //! Keeps a rollback from deleting the files that its snapshot omits.
 //!
-//! A snapshot has no ephemeral files, and one from before format 19 has no expiring files either. A rollback deletes all
-//! that its snapshot lacks. An upload that expires in a month would be deleted, although it has not changed since the
-//! snapshot. So such a rollback is refused.
+//! A snapshot has no ephemeral files, and one from before format 19 has no expiring files either. A rollback deletes
+//! all that its snapshot lacks. An upload that expires in a month would be deleted, although it has not changed since
+//! the snapshot. So such a rollback is refused.
 //!
 //! Decision: `--force` does not override this refusal, because scripts give that flag for another reason.
 
@@ -44,8 +44,8 @@ pub(super) async fn check_snapshot(
     Ok(())
 }
 
-/// Fail if `target` has a file of a kind that the archive omits. An archive does not say when its snapshot was taken, so
-/// newer files count too.
+/// Fail if `target` has a file of a kind that the archive omits. An archive does not say when its snapshot was taken,
+/// so newer files count too.
 pub async fn check_archive_of_snapshot(live: &Client, target: &TreePath, archive: &Start, option: &str) -> Result {
     let failed = |failure| Error::call("restore", target, &failure);
     let found = live.find(target).await.map_err(failed)?;

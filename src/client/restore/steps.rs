@@ -40,8 +40,8 @@ impl StepSender {
         self.client.execute(Command::Restore(step), data).await
     }
 
-    /// Nothing may expire while the tree is being built, so the saved deadline is set only at the end of the restore. By
-    /// then the file may have hard links, and would be refused a first expiry. So it gets a provisional one now.
+    /// Nothing may expire while the tree is being built, so the saved deadline is set only at the end of the restore.
+    /// By then the file may have hard links, and would be refused a first expiry. So it gets a provisional one now.
     pub async fn prepare_expiry(&self, ino: Ino, saved: Option<ExpiryChange>) -> Result<(), Failure> {
         const YEAR_NS: u64 = 365 * 24 * 3600 * 1_000_000_000;
         if !saved.is_some_and(ExpiryChange::sets_deadline) {

@@ -2,8 +2,8 @@
 //!
 //! A program keeps the old file if its file is replaced. What it writes there is lost, and its lock no longer keeps out
 //! the programs that open the new file. So a restore goes on despite a sign only if its user [tolerates](Tolerated)
-//! that. The *kept* inodes, which the restore leaves as they are, give a sign only while they are open for writing: their
-//! mount may have changes that the cluster has not seen yet.
+//! that. The *kept* inodes, which the restore leaves as they are, give a sign only while they are open for writing:
+//! their mount may have changes that the cluster has not seen yet.
 //!
 //! Opening a file writes no log entry, so each node is asked for the open files of the mounts that are connected to it.
 

@@ -47,8 +47,8 @@ pub enum ExpiryChange {
     At {
         unix_seconds: i64,
     },
-    /// As `At`, but the deadline counts as that of a folder for temporary files. A restore uses this to give a temporary
-    /// file its saved deadline. Since format 15.
+    /// As `At`, but the deadline counts as that of a folder for temporary files. A restore uses this to give a
+    /// temporary file its saved deadline. Since format 15.
     ///
     /// The inode must have a name below such a folder. Otherwise the effect is that of `Clear`.
     InsideAt {

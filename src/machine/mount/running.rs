@@ -69,7 +69,8 @@ fn changes(server: &Daemon, fixed: &[String]) -> Vec<String> {
     let own = options_of(server);
     let running = settings(&[&own]);
     let has_effect = |more: &[String]| settings(&[&own, more]) != running;
-    // The settings lack the certificate, an `allow_*` that another option overrides, and the default of another release.
+    // The settings lack the certificate, an `allow_*` that another option overrides, and the default of another
+    // release.
     let is_compared_as_text = |option: &str| {
         let may_have_other_default = option.starts_with("snapshots=") && server.is_outdated();
         option.starts_with(TLS_OPTION) || option.starts_with("allow_") || may_have_other_default

@@ -1,10 +1,11 @@
-//! Finds the services whose start depends on a file in a mount, so that the generator can let them wait for the majority.
+//! Finds the services whose start depends on a file in a mount, so that the generator can let them wait for the
+//! majority.
 //!
 //! For example, a service with `ConditionPathExists=!/srv/shared/config` writes a default configuration. systemd tests
-//! the condition itself, and its calls must fail during an outage, or the machine could not shut down. But systemd takes
-//! each error for a missing file, so the service would start, and overwrite the file when the majority returns. In the
-//! same way, a service with `EnvironmentFile=-/srv/shared/app.env` would start without its settings. So such a service
-//! is ordered after a [`waiter`](super::waiter), whose process waits like any other.
+//! the condition itself, and its calls must fail during an outage, or the machine could not shut down. But systemd
+//! takes each error for a missing file, so the service would start, and overwrite the file when the majority returns.
+//! In the same way, a service with `EnvironmentFile=-/srv/shared/app.env` would start without its settings. So such a
+//! service is ordered after a [`waiter`](super::waiter), whose process waits like any other.
 
 use super::local_files::{entries, follow, read};
 use super::quadlets;

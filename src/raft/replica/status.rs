@@ -99,8 +99,8 @@ impl Replica {
         }
     }
 
-    /// The free bytes for `df`. Unlike in [`Replica::writable_bytes`], a leader without a majority reports its own disk,
-    /// as any other node does: an outage must not look like a full disk.
+    /// The free bytes for `df`. Unlike in [`Replica::writable_bytes`], a leader without a majority reports its own
+    /// disk, as any other node does: an outage must not look like a full disk.
     pub fn free_bytes(&self) -> u64 {
         let of_majority = self.leading().ok().and_then(|_| self.parts.disks.writable(&self.parts.voters()));
         of_majority.unwrap_or_else(|| self.parts.disks.free_space().free)

@@ -1,8 +1,8 @@
 //! Decides which expiries the restored inodes get.
 //!
-//! A *saved folder* is a folder for temporary files that the archive or the snapshot describes. Its files keep what they
-//! had there. At another path than the saved one, all other files lose the deadline of their former folder, and get
-//! that of the folder in which they arrive, as in a move.
+//! A *saved folder* is a folder for temporary files that the archive or the snapshot describes. Its files keep what
+//! they had there. At another path than the saved one, all other files lose the deadline of their former folder, and
+//! get that of the folder in which they arrive, as in a move.
 
 use super::attributes::SavedAttributes;
 use super::names::IfFile;

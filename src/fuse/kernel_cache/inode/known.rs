@@ -1,4 +1,5 @@
-//! [`KernelInode`]: the mount's record of what the kernel has of one inode. The other files of the [parent module](super) add most of its methods.
+//! [`KernelInode`]: the mount's record of what the kernel has of one inode. The other files of the [parent
+//! module](super) add most of its methods.
 
 use super::replies::{Replies, Unprocessed};
 use crate::kernel_cache::readers::Readers;

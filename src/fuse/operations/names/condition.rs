@@ -8,8 +8,9 @@
 //!
 //! So the process whose rename has failed cannot remove the target. A *copier* cannot write, create or replace the
 //! target either. That is each process whose group has since opened the source for reading: rsync and pipes read in one
-//! process, and write in another. Both rules end when the condition is set again or removed, when the source is deleted,
-//! or a minute after its last use. The source itself stays usable, because Java opens it to set its attributes.
+//! process, and write in another. Both rules end when the condition is set again or removed, when the source is
+//! deleted, or a minute after its last use. The source itself stays usable, because Java opens it to set its
+//! attributes.
 
 use crate::callers::UNKNOWN_THREAD;
 use crate::callers::process::{Process, Ticks};
