@@ -96,6 +96,12 @@ impl Unserved {
         Ok(Unserved { at, device_numbers, options, requests: Some(requests), owns_process: false, siblings: None })
     }
 
+    /// The major and minor number of the mount.
+    #[doc(hidden)]
+    pub fn device(&self) -> Option<(u32, u32)> {
+        self.device_numbers
+    }
+
     /// Declare that this process serves only this mount. The option `memory` then limits the whole process.
     #[doc(hidden)]
     pub fn owning_process(mut self) -> Unserved {

@@ -20,11 +20,11 @@
 //!
 //! `/proc/net/unix` is parsed by hand, because the crate procfs fails if any socket has a name that is not UTF-8.
 
-use crate::error::{ExitError, ExitResult};
+use crate::error::{Context, ExitError, ExitResult};
 use crate::host::mount_table::{Device, MountTable};
 use crate::mounted_path::origin_at;
 use keelfs_fuse::table::{self, MountInfo, parse_device};
-use keelfs_fuse::{MountOptions, Origin};
+use keelfs_fuse::{MountOptions, Namespace, Origin, Unserved};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt;
@@ -80,34 +80,36 @@ impl MountedDirectory {
     }
 
     pub fn with_options(self, options: &MountOptions) -> MountedDirectory {
-        if options.may_overlap { self.allowing_overlaps() } else { self }
+        if options.may_overlap { MountedDirectory { hashed_path: OVERLAPS_NOTHING.into(), ..self } } else { self }
     }
 
-    pub fn allowing_overlaps(self) -> MountedDirectory {
-        MountedDirectory { hashed_path: OVERLAPS_NOTHING.into(), ..self }
-    }
-
-    /// Calls `mount`, unless another mount overlaps this one. The claim lasts as long as the returned socket exists.
-    pub fn claim<T>(&self, mount: impl FnOnce() -> ExitResult<T>) -> ExitResult<(T, Option<UnixDatagram>)> {
+    /// Calls `mount` with the namespace, unless a mount there overlaps this one. The claim lasts as long as the returned
+    /// socket exists.
+    pub(super) fn claim(
+        &self,
+        namespace: Namespace,
+        mount: impl FnOnce(Namespace) -> ExitResult<Unserved>,
+    ) -> ExitResult<(Unserved, Option<UnixDatagram>)> {
         // A boot makes its mounts at the same time, and neither would find the other.
         let _mounting = self.wait_for_other_mounts();
-        self.check_new()?;
-        let mounted = mount()?;
-        Ok((mounted, self.claim_socket()))
+        namespace.run(|| self.check_new()).context(|| "cannot enter the namespace".into())??;
+        let mounted = mount(namespace)?;
+        let claim = mounted.device().and_then(|device| self.claim_socket(device));
+        Ok((mounted, claim))
     }
 
-    pub(super) fn claim_socket(&self) -> Option<UnixDatagram> {
-        self.socket(CLAIM)
+    pub(super) fn claim_socket(&self, device: Device) -> Option<UnixDatagram> {
+        self.socket(CLAIM, device)
     }
 
     /// Announces the mount, for as long as the result exists.
-    pub fn announce(&self) -> Option<UnixDatagram> {
-        self.socket(ANNOUNCEMENT)
+    pub(super) fn announce(&self, device: Device) -> Option<UnixDatagram> {
+        self.socket(ANNOUNCEMENT, device)
     }
 
     /// Fails if a mount that the programs of this thread's namespace will see beside this one overlaps it. This may
     /// block for some seconds.
-    pub(super) fn check_new(&self) -> ExitResult {
+    fn check_new(&self) -> ExitResult {
         if self.hashed_path == OVERLAPS_NOTHING {
             return Ok(());
         }
@@ -200,8 +202,8 @@ impl MountedDirectory {
         }
     }
 
-    fn socket(&self, kind: &str) -> Option<UnixDatagram> {
-        bind(&format!("{kind}/{}/{}", table::mounted_at(&self.at)?.device, self.hashed_path)).ok()
+    fn socket(&self, kind: &str, (major, minor): Device) -> Option<UnixDatagram> {
+        bind(&format!("{kind}/{major}:{minor}/{}", self.hashed_path)).ok()
     }
 }
 

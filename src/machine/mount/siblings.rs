@@ -66,7 +66,7 @@ impl Siblings for Announced {
         // The former claim may have the same name.
         *claim = None;
         // Claim before the search, so that one of two moved mounts finds the other.
-        let new_claim = moved.claim_socket();
+        let new_claim = moved.claim_socket(self.device);
         let other = moved.overlapping_point(&[self.device]);
         *claim = new_claim.filter(|_| other.is_none());
         other

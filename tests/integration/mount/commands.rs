@@ -4,10 +4,11 @@
 use super::strangers::as_other_user;
 use super::{free_address, start_node};
 use crate::common::kernel::SHARED_MAPPINGS;
-use crate::common::{machine, wait_for};
+use crate::common::{machine, mount_process, wait_for};
 use keelfs_fuse::table::mounted_at;
 use keelfs_node::Node;
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+use rustix::process::{Signal, kill_process};
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -395,7 +396,11 @@ fn a_mount_can_be_made_in_another_mount_namespace() {
     assert_eq!(mounted_at(&point), None, "it is mounted in this namespace");
     let within = |command: &[&str]| succeeds(Command::new("nsenter").args(["-t", &inside, "-m"]).args(command));
     within(&["sh", "-c", "echo there > \"$0\"/file", text(&point)]);
+    // The refusal does not depend on an answer of the first mount, which a busy machine may delay.
+    let server = mount_process(&point).expect("the mount's process");
+    kill_process(server, Signal::STOP).expect("a signal");
     let (code, messages) = helper(&cluster, &[&source, text(&cluster.point("second")), "-N", &inside]);
+    kill_process(server, Signal::CONT).expect("a signal");
     assert!(code == Some(32) && messages.contains("shows the same files"), "{code:?} {messages}");
     within(&["umount", text(&point)]);
     succeeds(&mut keelfs(&["read", "/file", "--node", &cluster.address.to_string()]));

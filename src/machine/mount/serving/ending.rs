@@ -7,9 +7,11 @@ use keelfs_fuse::Mount;
 use keelfs_node::signals::Signals;
 use keelfs_proxy::Proxy;
 use parking_lot::Mutex;
+use std::os::unix::net::UnixDatagram;
 
 pub(super) async fn serve_until_end(
     mounted: Mount,
+    announcement: Option<UnixDatagram>,
     proxy: Proxy,
     findings: &Mutex<Findings>,
     mut signals: Signals,
@@ -20,7 +22,7 @@ pub(super) async fn serve_until_end(
         end = mounted.ended() => end.context(|| format!("the mount at {} ended", mounted.path().display())),
         () = proxy.nodes().superseded() => return Err(abandon(mounted)),
     };
-    unmount(mounted, &proxy).await?;
+    unmount(mounted, announcement, &proxy).await?;
     ended
 }
 
@@ -39,9 +41,11 @@ fn abandon(mounted: Mount) -> ExitError {
 }
 
 /// Also fails if changes that write-behind had queued were lost.
-async fn unmount(mounted: Mount, proxy: &Proxy) -> ExitResult {
+async fn unmount(mounted: Mount, announcement: Option<UnixDatagram>, proxy: &Proxy) -> ExitResult {
     let path = mounted.path().to_owned();
     let unmounted = tokio::task::spawn_blocking(move || mounted.unmount()).await;
+    // The kernel gives the device number to the next mount, and closing may take long.
+    drop(announcement);
     proxy.close().await;
     let what = || format!("cannot unmount {}", path.display());
     unmounted.context(what)?.context(what)?;

@@ -18,14 +18,8 @@ pub(super) async fn mount(
     let what = || format!("cannot mount at {}", dir.display());
     let at = dir.to_owned();
     let mounted = tokio::task::spawn_blocking(move || {
-        let directory = if namespace.is_ours() {
-            directory
-        } else {
-            // Only the mounts of that namespace are a danger to its programs.
-            namespace.run(|| directory.check_new()).context(|| "cannot enter the namespace".into())??;
-            directory.allowing_overlaps()
-        };
-        directory.claim(|| mount_and_record(&at, options, namespace).map_err(|why| ExitError::failed(why.to_string())))
+        let mount = |namespace| mount_and_record(&at, options, namespace);
+        directory.claim(namespace, |namespace| mount(namespace).map_err(|why| ExitError::failed(why.to_string())))
     });
     mounted.await.context(what)?.context(what)
 }

@@ -101,8 +101,9 @@ pub async fn serve(
     let siblings = if is_in_our_namespace { siblings::of(directory_in(tree.cluster), &scope_path) } else { None };
     siblings::until_noticed(siblings.as_deref()).await;
     let unserved = unserved.with_siblings(siblings);
+    let device = unserved.device();
     let mounted = start_serving(unserved, &tree, &request.export.path, dir).await?;
-    let _announced = directory_in(tree.cluster).announce();
+    let announcement = device.and_then(|device| directory_in(tree.cluster).announce(device));
     drop(claim);
     // With `at_once`, the parent has got this report already, and the call does nothing.
     parent.mounted()?;
@@ -112,5 +113,5 @@ pub async fn serve(
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
     let findings = restarts::spawn(mounted.path(), &tree.proxy, mounted.fences(), restart, is_in_our_namespace);
-    serve_until_end(mounted, tree.proxy, &findings, signals).await
+    serve_until_end(mounted, announcement, tree.proxy, &findings, signals).await
 }
