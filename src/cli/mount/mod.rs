@@ -123,6 +123,9 @@ fn change_flags(args: &MountArgs, dir: &Path) -> ExitResult {
     }
     apply_options(&mut options, args)?;
     running::check_remount(dir, &args.split_options(), &options).context(what)?;
+    if args.is_from_helper() {
+        running::check_nothing_removed(dir, &args.split_options()).context(what)?;
+    }
     if args.fake { Ok(()) } else { keelfs_fuse::remount(dir, &options).context(what) }
 }
 

@@ -1,13 +1,15 @@
 //! Compares options with those of a running mount.
 //!
 //! A remount changes the kernel's flags, such as `ro`. The other options are *fixed* while the mount's process runs.
-//! mount(8) repeats them from fstab at each remount, so only a fixed option that differs is an error. They are read
-//! from the command line of the process, because the mount itself may not respond.
+//! mount(8) repeats them from fstab at each remount, so a fixed option is an error only if it differs, or if the line of
+//! fstab no longer has it. They are read from the command line of the process, because the mount itself may not respond.
 
 use super::options::defaults;
 use super::overlap::is_served_by;
+use super::points;
 use crate::error::{ExitError, ExitResult};
 use crate::host::export::TLS_OPTION;
+use crate::host::fstab::{self, FSTAB, FstabLine};
 use crate::host::mount_table::MountTable;
 use crate::process::children::{Daemon, Service};
 use keelfs_fuse::{MountOptions, Retry, split, table};
@@ -43,6 +45,23 @@ pub fn check_remount(dir: &Path, given: &[String], flags: &MountOptions) -> Exit
     )))
 }
 
+/// Fails if the mount has an option that its line of fstab and the `given` options lack. Ansible's module `mount`, for
+/// example, edits the line and remounts. Only if that fails does it unmount and mount again.
+pub fn check_nothing_removed(dir: &Path, given: &[String]) -> ExitResult {
+    let is_here = |line: &FstabLine| line.is_keelfs() && points::absolute(&line.target).is_ok_and(|at| at == dir);
+    let Some(line) = fstab::lines().into_iter().find(is_here) else { return Ok(()) };
+    let Some(server) = server_of(dir) else { return Ok(()) };
+    let removed = omissions(&server, &[&split(&line.options), given].concat());
+    if removed.is_empty() {
+        return Ok(());
+    }
+    Err(ExitError::failed(format!(
+        "the running mount cannot drop {}, which its line in {FSTAB} lacks; run `keelfs remount`, or unmount and mount \
+         again",
+        removed.join(",")
+    )))
+}
+
 /// Whether the mount at `dir` was made from this source, and with options of the same meaning.
 pub fn is_mounted_as(dir: &Path, source: &str, given: &[String]) -> bool {
     server_of(dir).is_some_and(|server| {
@@ -59,9 +78,14 @@ fn server_of(dir: &Path) -> Option<Daemon> {
 }
 
 fn options_of(server: &Daemon) -> Vec<String> {
-    let mut options = split(&server.option("-o").unwrap_or_default().to_string_lossy());
+    let mut options = given_to(server);
     options.extend(server.option("--tls").map(|keys| format!("{TLS_OPTION}{}", keys.display())));
     options
+}
+
+/// Without a certificate that keelfs has found by itself.
+fn given_to(server: &Daemon) -> Vec<String> {
+    split(&server.option("-o").unwrap_or_default().to_string_lossy())
 }
 
 /// Those of the `fixed` options that would change the mount of this process.
@@ -85,6 +109,21 @@ fn changes(server: &Daemon, fixed: &[String]) -> Vec<String> {
         }
     };
     fixed.iter().filter(is_change).cloned().collect()
+}
+
+/// The options of this process that a remount keeps, but that a new mount with the `wanted` options would lack.
+fn omissions(server: &Daemon, wanted: &[String]) -> Vec<String> {
+    let is_certificate = |option: &String| option.starts_with(TLS_OPTION);
+    let (certificates, mut kept): (Vec<_>, Vec<_>) = given_to(server).into_iter().partition(is_certificate);
+    kept.retain(|option| MountOptions::is_fixed(option) || option.starts_with("allow_"));
+    let of_new_mount = settings(&[wanted]);
+    let has_effect = |earlier: &[String]| settings(&[earlier, wanted]) != of_new_mount;
+    let have_effect_together = has_effect(&kept);
+    kept.retain(|option| have_effect_together && has_effect(std::slice::from_ref(option)));
+    if !wanted.iter().any(is_certificate) {
+        kept.extend(certificates);
+    }
+    kept
 }
 
 /// What these lists of options mean together for a mount that runs. `None`: they conflict.

@@ -16,7 +16,8 @@ on_machine() {
     mount --bind helpers /sbin
     mount -t tmpfs tmpfs /var/log
     mount -t tmpfs tmpfs /run
-    export LIBMOUNT_FSTAB=$PWD/fstab
+    touch fstab
+    mount --bind fstab /etc/fstab
 
     # The kernel's table has another source than fstab, so mount(8) calls keelfs each time.
     echo "$NODE1:/ $PWD/shared fuse.keelfs _netdev,fsname=name,soft,snapshots=all 0 0" >fstab
@@ -34,6 +35,12 @@ on_machine() {
         refused "cannot change to $option;" mount -o "remount,ro,$option" shared
     done
     has_flag rw
+
+    # So it does for an option that was removed from the line, unless it is given again.
+    echo "$NODE1:/ $PWD/shared/ fuse.keelfs fsname=name,soft 0 0" >fstab
+    refused 'cannot drop snapshots=all,' mount -o remount,ro shared
+    has_flag rw
+    is '' mount -o remount,noexec,snapshots=all shared
 
     # Without the line, mount(8) repeats the options of the kernel's table.
     : >fstab
