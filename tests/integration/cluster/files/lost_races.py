@@ -228,6 +228,27 @@ def refused_moves():
     os.removexattr(THERE / "new", "keelfs.replace-if")
     config.write_text("third")
 
+    # A script's own fallback does what it says, and never leaves the target missing.
+    for fallback in ["install", "cp --remove-destination", "cp --backup"]:
+        config.write_text("theirs")
+        prepare(outdated)
+        subprocess.check_call(f"mv {new} {config} || {fallback} {new} {config}", shell=True, start_new_session=True)
+        assert config.read_text() == "mine"
+
+    # After a successful retry, a source that was left behind blocks nothing. But another thread's retry does not count.
+    def retry():
+        (HERE / "next").write_text("next")
+        os.setxattr(HERE / "next", "keelfs.replace-if", os.getxattr(config, "keelfs.version"))
+        (HERE / "next").rename(config)
+
+    prepare(outdated)
+    assert error_of(shutil.move, new, config) == errno.EBUSY
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(retry).result()
+    assert error_of(config.unlink) == errno.EBUSY
+    retry()
+    config.write_text("fourth")
+
     prepare(os.getxattr(config, "keelfs.version"))
     shutil.move(new, config)
     assert config.read_text() == "mine"
