@@ -48,7 +48,7 @@ pub struct RestoreArgs {
     /// Do so even if programs use files there, or the backup is of only a part of that directory, and ask nothing
     #[arg(long, requires = "replace")]
     pub force: bool,
-    /// Delete the files too that the saved snapshot has omitted: ephemeral ones, and before 0.13.0 expiring ones
+    /// Delete the files too whose saved expiry has passed, or that the saved snapshot has omitted
     #[arg(long, requires = "replace")]
     pub delete_expiring: bool,
     /// Restore files without their expiries, so that expired files stay too

@@ -63,7 +63,7 @@ impl<T: Clone> MemberTree<T> {
         }
     }
 
-    fn member(&self, path: &[u8]) -> Option<&T> {
+    pub fn member(&self, path: &[u8]) -> Option<&T> {
         self.names.get(path)?.member()
     }
 

@@ -22,6 +22,7 @@
 //! | `journals` | which names would damage a database |
 //! | `databases`, `users` | which databases and other programs use the target |
 //! | `omitted` | which files a rollback would delete only because the snapshot omits them |
+//! | `renewed` | which files a restore would replace by a copy that expires at once |
 //! | `member_tree` | which names remain after the archives of a chain |
 //! | `selection` | the restore of only one directory from archives |
 
@@ -32,6 +33,7 @@ mod member_tree;
 mod missing;
 mod omitted;
 mod preview;
+mod renewed;
 mod selection;
 mod snapshot;
 mod staging;
@@ -44,6 +46,7 @@ pub use databases::Databases;
 pub use effects::{Effect, EffectKind, join};
 pub use omitted::check_archive_of_snapshot;
 pub use preview::Preview;
+pub use renewed::{ExpiryOptions, check_renewed};
 pub use selection::{Selection, Selector};
 pub use staging::{Observer, Plan, Staging, bash_word};
 pub use steps::{drop_expiry, expired_warning, is_record};

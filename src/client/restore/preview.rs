@@ -77,9 +77,12 @@ impl Preview {
 
     /// After the last archive: how many of the restored files have expired, and so would be deleted again at once.
     pub fn expired_files(&self) -> usize {
-        let members = self.tree.members().map(|hashed| &hashed.member);
-        let files = members.filter(|member| kind_of(&member.kind) != FileKind::Directory);
-        files.filter(|file| steps::expiry(&file.xattrs).is_ok_and(steps::has_passed)).count()
+        self.tree.members().filter(|hashed| hashed.is_expired_file()).count()
+    }
+
+    /// Whether one of these files has this path.
+    pub fn has_expired(&self, path: &[u8]) -> bool {
+        self.tree.member(path).is_some_and(HashedMember::is_expired_file)
     }
 
     /// After the last archive: what a restore to `top` would change. This reads the contents of those live files that
@@ -117,6 +120,10 @@ impl HashedMember {
 
     fn is_ephemeral_file(&self) -> bool {
         steps::expiry(&self.member.xattrs) == Ok(EPHEMERAL) && self.kind() != FileKind::Directory
+    }
+
+    fn is_expired_file(&self) -> bool {
+        steps::expiry(&self.member.xattrs).is_ok_and(steps::has_passed) && self.kind() != FileKind::Directory
     }
 
     async fn is_unchanged(&self, client: &Client, found: Option<&Attributes>) -> Result<bool, Failure> {

@@ -9,7 +9,9 @@ use crate::cli::args::RestoreArgs;
 use crate::cli::output::{self, Output};
 use crate::cli::resolve;
 use keelfs_archive::{Item, SavedSchedule};
-use keelfs_client::restore::{Failed, Observer, Plan, Preview, Staging, Top, Upload, check_archive_of_snapshot};
+use keelfs_client::restore::{
+    ExpiryOptions, Failed, Observer, Plan, Preview, Staging, Upload, check_archive_of_snapshot, check_renewed,
+};
 use keelfs_client::{Client, Error, Existing, TreePath};
 use keelfs_machine::console::{self, Progress};
 use keelfs_machine::error::{ExitError, ExitResult};
@@ -18,6 +20,8 @@ use keelfs_node::signals::Signals;
 use serde_json::json;
 use sources::OpenArchive;
 use std::time::Duration;
+
+const EXPIRY_OPTIONS: ExpiryOptions = ExpiryOptions { no_expiry: "--no-expiry", delete_expiring: "--delete-expiring" };
 
 pub async fn restore(args: RestoreArgs, output: Output) -> ExitResult {
     let (remote, mut paths) = resolve::all(&args.remote, &args.path).await?;
@@ -50,12 +54,9 @@ async fn run(
     let replaces_files = !plan.old_names.is_empty();
     let was_saved_here =
         first_start.as_ref().is_some_and(|start| guard::saved_path(start, args) == remote.whole_path(path));
-    if let Some(start) = &last_start
-        && was_saved_here
-        && start.of_snapshot
-        && !args.delete_expiring
-    {
-        check_archive_of_snapshot(tree, path, start, "--delete-expiring").await?;
+    let protects_expiring = was_saved_here && !args.delete_expiring;
+    if let Some(start) = last_start.as_ref().filter(|start| protects_expiring && start.of_snapshot) {
+        check_archive_of_snapshot(tree, path, start, EXPIRY_OPTIONS.delete_expiring).await?;
     }
     plan.inherits_expiry = !was_saved_here && !args.no_expiry;
     if args.replace {
@@ -69,7 +70,7 @@ async fn run(
         source.drops_expiries = args.no_expiry;
     }
     if args.dry_run {
-        return dry_run(tree, path, entry, sources, output).await;
+        return dry_run(tree, path, entry, sources, protects_expiring, output).await;
     }
 
     let archives = sources.len();
@@ -83,9 +84,18 @@ async fn run(
     // With several archives, a later one may delete what exceeds a limit. But `--only` skips the files that would be
     // deleted again.
     let checks_limits = archives == 1 || args.only.is_some();
-    let upload = staging.upload(checks_limits);
+    let mut upload = staging.upload(checks_limits);
     let mut expired = 0;
-    let members = Box::pin(staging.complete(load(upload, sources, &mut expired), &mut terminal)).await?;
+    let fill = async {
+        let (members, last_archive) = load(&mut upload, sources).await?;
+        expired = upload.choose_expiries();
+        if protects_expiring && expired > 0 {
+            check_renewed(tree, path, |name| upload.has_expired(name), &EXPIRY_OPTIONS).await?;
+        }
+        let top = upload.finish().await.map_err(|failed| failed.in_archive(&last_archive))?;
+        Ok((members, top))
+    };
+    let members = Box::pin(staging.complete(fill, &mut terminal)).await?;
 
     report::warn_of_expired(expired);
     let users = report::warn_of_users(tree, &deleted_files_filter, replaces_files).await;
@@ -106,6 +116,7 @@ async fn dry_run(
     path: &TreePath,
     entry: Option<u64>,
     sources: Vec<OpenArchive>,
+    protects_expiring: bool,
     output: Output,
 ) -> ExitResult {
     let mut preview = Preview::default();
@@ -117,6 +128,9 @@ async fn dry_run(
         }
     }
     let expired = preview.expired_files();
+    if protects_expiring && expired > 0 {
+        check_renewed(tree, path, |name| preview.has_expired(name), &EXPIRY_OPTIONS).await?;
+    }
     let effects = preview.effects(tree, path).await.map_err(|failure| ExitError::call("compare", path, &failure))?;
     if !output.json {
         report::print(&effects)?;
@@ -149,9 +163,9 @@ impl Observer for Terminal {
     }
 }
 
-/// Fills the hidden directory, and verifies the archives. Returns the number of members, and the attributes for the
-/// target itself. `expired` gets the number of files that have expired since the backup.
-async fn load(mut upload: Upload, sources: Vec<OpenArchive>, expired: &mut usize) -> Result<(u64, Top), Error> {
+/// Fills the hidden directory, and verifies the archives. Returns the number of members, and the name of the last
+/// archive.
+async fn load(upload: &mut Upload, sources: Vec<OpenArchive>) -> Result<(u64, String), Error> {
     let mut members = 0;
     let mut bytes = 0;
     let mut archive_name = String::new();
@@ -168,7 +182,5 @@ async fn load(mut upload: Upload, sources: Vec<OpenArchive>, expired: &mut usize
         }
         upload.end_archive().await.map_err(failed)?;
     }
-    *expired = upload.choose_expiries();
-    let top = upload.finish().await.map_err(|failed| failed.in_archive(&archive_name))?;
-    Ok((members, top))
+    Ok((members, archive_name))
 }

@@ -3,6 +3,7 @@
 use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, of_replacement};
 use crate::restore::missing::Missing;
 use crate::restore::omitted;
+use crate::restore::renewed::{self, ExpiryOptions};
 use crate::restore::staging::Plan;
 use crate::restore::steps::{expiry, has_passed};
 use crate::{Client, Error, Existing, OptionNames, Result, TreePath};
@@ -64,13 +65,8 @@ impl Restore {
             omitted::check_snapshot(&self.live, &self.to, snapshot, &self.replaced, &self.names, option).await?;
         }
         let Some(path) = self.find_renewed().await? else { return Ok(()) };
-        let why = format!(
-            "this would delete {}, whose expiry in the snapshot has passed. Restore only what has changed, restore all \
-             files without an expiry with {}, or delete such files with {option}",
-            self.to.join(path),
-            self.no_expiry_option
-        );
-        Err(Error::other(why).during("restore", &self.to))
+        let options = ExpiryOptions { no_expiry: self.no_expiry_option, delete_expiring: option };
+        Err(renewed::refusal(&self.to, path, &options))
     }
 
     /// A file that would be replaced by a copy that expires at once, although it has been renewed or spared since.
@@ -81,7 +77,7 @@ impl Restore {
         let detector = self.change_detector().await?;
         let live_inodes: HashSet<Ino> = self.replaced.values().map(|file| file.ino).collect();
         for (path, saved) in &self.names {
-            let is_live = live_inodes.contains(&saved.ino.live());
+            let is_live = self.replaced.contains_key(path) || live_inodes.contains(&saved.ino.live());
             if saved.kind == FileKind::Directory || !is_live || !detector.has_differed(path) {
                 continue;
             }

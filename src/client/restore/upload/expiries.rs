@@ -49,9 +49,16 @@ impl Upload {
                 self.drop_folder_deadline(*child);
             }
         }
-        let has_passed =
-            |child: &&Child| matches!(child, Child::File(file) if steps::has_passed(self.files[*file].expiry));
-        outside.union(&in_saved_folders).filter(has_passed).count()
+        outside.union(&in_saved_folders).filter(|child| self.is_expired(**child)).count()
+    }
+
+    /// Whether one of the files that [`Upload::choose_expiries`] has counted has this path.
+    pub fn has_expired(&self, path: &[u8]) -> bool {
+        self.find(path).is_some_and(|child| self.is_expired(child))
+    }
+
+    fn is_expired(&self, child: Child) -> bool {
+        matches!(child, Child::File(file) if steps::has_passed(self.files[file].expiry))
     }
 
     /// The inodes with a name in a saved folder, and those with a name elsewhere.

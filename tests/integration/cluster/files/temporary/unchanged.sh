@@ -66,8 +66,19 @@ for path in /copy /copy/locked; do
     refused 'would delete /copy/locked' keelfs snapshot restore late $path --replace --force --dry-run
     refused 'would delete /copy/locked' keelfs snapshot restore late $path --replace --force
 done
-keelfs snapshot restore late /copy --replace --force --delete-expiring
-soon test ! -e mnt1/copy/locked
+
+# Nor does the restore of a backup, or a rollback of the copy that the advice has made.
+for restore in 'restore late.tar /copy' 'snapshot restore late /copy'; do
+    read -ra replace <<<"keelfs $restore --replace --force"
+    "${replace[@]}" --no-expiry
+    refused 'would delete /copy/locked' "${replace[@]}" --dry-run
+    refused 'would delete /copy/locked' "${replace[@]}"
+    is '' find mnt1/copy -name '.keelfs-*'
+    test -e mnt1/copy/locked
+    "${replace[@]}" --delete-expiring
+    soon test ! -e mnt1/copy/locked
+    "${replace[@]}"
+done
 
 # The permission to write does not suffice for a default.
 chmod 755 .
