@@ -54,6 +54,12 @@ step() {
     finish "$1"
 }
 
+# has_passed STEP: false also for a step that still runs, or was killed.
+has_passed() {
+    local ended
+    read -r _ _ ended 2>/dev/null <"$step_logs/$1.outcome" && [ "$ended" = 0 ]
+}
+
 # Ends the steps that still run, and prints how long each took, and where tests have failed.
 end_steps() {
     local name begun took ended

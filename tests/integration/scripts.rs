@@ -41,6 +41,23 @@ impl StandIns {
 }
 
 #[test]
+fn the_gate_runs_all_steps_and_names_those_that_fail() {
+    let gate = |formatter: &str, linter: &str| {
+        let programs = [("cargo", formatter), ("shellcheck", linter), ("chromium", "true"), ("mkfs.ext4", "true")];
+        let stand_ins = StandIns::new(&programs);
+        let mut command = stand_ins.command("scripts/check");
+        let finished = run(command.args(["--no-install", "format", "shellcheck"]), None, PATIENCE);
+        (finished.succeeded(), finished.stderr.lines().last().unwrap_or_default().to_owned())
+    };
+    for (formatter, linter, failed) in [("false", "false", "format shellcheck"), ("true", "false", "shellcheck")] {
+        let verdict = format!("check: these steps have failed: {failed}. To repeat them: scripts/check {failed}");
+        assert_eq!(gate(formatter, linter), (false, verdict));
+    }
+    let (has_passed, verdict) = gate("true", "true");
+    assert!(has_passed && verdict.starts_with("--- passed"), "{verdict}");
+}
+
+#[test]
 fn the_readme_starts_a_cluster_and_runs_the_tests() {
     crate::common::needs_mounts();
     let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md")).expect("README.md");
