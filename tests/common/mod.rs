@@ -37,6 +37,9 @@ pub const PATIENCE: Duration = Duration::from_secs(300);
 /// mount returns. `KEELFS_TEST_SECONDS` changes that time.
 pub const TEST_LIMIT: Duration = PATIENCE.saturating_mul(4);
 
+/// Only these tests fail if a node computes for too long. Processor time also passes while a virtual machine is paused.
+const TESTS_OF_STALLS: [&str; 2] = ["cluster::load::", "cluster::outages::stalls::"];
+
 /// A running cluster. Dropping it destroys it and checks that nothing is left.
 pub struct Cluster {
     root: TempDir,
@@ -363,14 +366,19 @@ pub fn mount_options() -> Option<String> {
 fn stalls_in(directory: &Path) -> Vec<String> {
     let paths = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let logs = paths.filter(|path| path.extension().is_some_and(|e| e == "log")).flat_map(std::fs::read_to_string);
-    // An emulated processor is many times slower, so there a computation counts from a second on.
-    let is_emulated = std::env::var_os("KEELFS_EMULATED").is_some();
-    let is_brief = |report: &str| report.lines().next().is_some_and(|line| line.ends_with("ms without a break"));
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or_default();
+    let is_about_stalls = TESTS_OF_STALLS.iter().any(|module| test.starts_with(module));
     let first = |log: String| {
         let mut reports = log.match_indices(keelfs_base::telemetry::stalls::REPORT).map(|(at, _)| &log[at..]);
-        reports.find(|report| !(is_emulated && is_brief(report))).map(|report| format!("{report:.1500}"))
+        reports.find(|report| is_about_stalls || !is_computation(report)).map(|report| format!("{report:.1500}"))
     };
     logs.filter_map(first).collect()
+}
+
+/// Whether a stall was a long computation, and no wait for the disk.
+fn is_computation(report: &str) -> bool {
+    report.lines().next().is_some_and(|line| line.ends_with("without a break"))
 }
 
 /// Call `ask` until it returns a value; panics after [`PATIENCE`].
