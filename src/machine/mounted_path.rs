@@ -204,7 +204,7 @@ pub(crate) fn is_on_keelfs(file: &File) -> io::Result<bool> {
 }
 
 fn mounts() -> impl Iterator<Item = MountInfo> {
-    MountInfo::all_of(Path::new("/proc/thread-self")).into_iter()
+    MountInfo::own().into_iter()
 }
 
 pub fn our_mounts() -> impl Iterator<Item = MountInfo> {
@@ -213,7 +213,12 @@ pub fn our_mounts() -> impl Iterator<Item = MountInfo> {
 
 /// `None`: the mount has no origin, or has not answered in time.
 pub fn origin_at(path: PathBuf) -> Option<Origin> {
-    within(ORIGIN_TIME, move || read_origin(|value| getxattr(path, Origin::ATTRIBUTE, value)))?
+    answer_at(path)?
+}
+
+/// `None`: the mount has not answered in time. A mount whose process was killed answers, but has no origin.
+pub fn answer_at(path: PathBuf) -> Option<Option<Origin>> {
+    within(ORIGIN_TIME, move || read_origin(|value| getxattr(path, Origin::ATTRIBUTE, value)))
 }
 
 fn read_origin(read: impl FnOnce(&mut [u8]) -> rustix::io::Result<usize>) -> Option<Origin> {

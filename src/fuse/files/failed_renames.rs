@@ -1,7 +1,6 @@
 //! Remembers the renames that have failed under the condition `replace-if`, and the processes that may answer such a
 //! failure with a copy.
 
-use crate::callers::UNKNOWN_THREAD;
 use crate::callers::process::Ticks;
 use keelfs_fs::{Ino, Location};
 use parking_lot::{Mutex, MutexGuard};
@@ -27,8 +26,6 @@ pub struct FailedRename {
     pub source: Ino,
     pub target: Location,
     pub renamer: Seen,
-    /// The thread of that process.
-    thread: u32,
     /// The process groups that have opened the source for reading since the failure.
     pub readers: Vec<Seen>,
     /// When the rename has last failed, or its source was last opened.
@@ -39,29 +36,19 @@ pub struct FailedRename {
 pub struct FailedRenames(Mutex<VecDeque<FailedRename>>);
 
 impl FailedRenames {
-    pub fn insert(&self, source: Ino, target: Location, renamer: Seen, thread: u32) {
+    pub fn insert(&self, source: Ino, target: Location, renamer: Seen) {
         let mut renames = self.recent();
         // A program may try the rename again in the middle of its copy.
         let same = renames.iter_mut().find(|rename| rename.source == source && rename.target == target);
         if let Some(rename) = same {
             rename.renamer = renamer;
-            rename.thread = thread;
             rename.used = Instant::now();
             return;
         }
         if renames.len() >= RENAMES_MAX {
             renames.pop_front();
         }
-        renames.push_back(FailedRename { source, target, renamer, thread, readers: Vec::new(), used: Instant::now() });
-    }
-
-    /// A thread that has now replaced the target is past its fallback, even if it has left an earlier source behind.
-    /// Other threads of its process may still be in theirs.
-    pub fn note_success(&self, source: Ino, target: &Location, thread: u32) {
-        let is_repeated = |rename: &FailedRename| rename.target == *target && rename.thread == thread;
-        let is_over =
-            |rename: &FailedRename| rename.source == source || (thread != UNKNOWN_THREAD && is_repeated(rename));
-        self.0.lock().retain(|rename| !is_over(rename));
+        renames.push_back(FailedRename { source, target, renamer, readers: Vec::new(), used: Instant::now() });
     }
 
     /// `reader` is called only if the file is the source of a failed rename.

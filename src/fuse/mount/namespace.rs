@@ -1,10 +1,19 @@
 //! Mounting in the mount namespace of another process, as `mount -N` asks. The mount's own process stays in its
 //! namespace: only a short-lived thread enters the other one, and mounts there.
 
+use rustix::fs::{Mode, OFlags, openat};
+use std::cell::RefCell;
 use std::fs::File;
-use std::io::{Error, Result};
+use std::io::{Error, Read, Result};
 use std::os::fd::AsFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+const PROC: &str = "/proc";
+
+thread_local! {
+    /// Set in a thread that has entered another namespace. A container's `/proc` does not show that thread.
+    static OWN_PROC: RefCell<Option<File>> = const { RefCell::new(None) };
+}
 
 /// Drop this as soon as the mount is made: its open file keeps the namespace, with all its mounts, alive.
 #[derive(Debug, Default)]
@@ -39,9 +48,22 @@ impl Namespace {
         let ended = std::thread::scope(|scope| scope.spawn(enter_and_work).join());
         ended.unwrap_or_else(|_| Err(Error::other("its thread has panicked")))
     }
+
+    /// Reads a file such as `thread-self/mountinfo` in the `/proc` of this process, also within [`Namespace::run`].
+    #[doc(hidden)]
+    pub fn read_proc(path: &str) -> Result<Vec<u8>> {
+        let mut file = OWN_PROC.with_borrow(|own| match own {
+            Some(proc) => Ok(openat(proc, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?.into()),
+            None => File::open(Path::new(PROC).join(path)),
+        })?;
+        let mut content = Vec::new();
+        file.read_to_end(&mut content)?;
+        Ok(content)
+    }
 }
 
 fn enter(namespace: &File) -> Result<()> {
+    OWN_PROC.set(Some(File::open(PROC)?));
     // A thread may enter another mount namespace only if it does not share its working directory with other threads.
     // SAFETY: this affects only the current thread, which ends after its work in the namespace.
     let result = unsafe { libc::unshare(libc::CLONE_FS) };

@@ -5,6 +5,7 @@
 //! The parser of the crate procfs does not fit: it leaves the escapes in paths, and one path that is not UTF-8 makes it
 //! refuse the whole table.
 
+use super::namespace::Namespace;
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -41,6 +42,11 @@ pub struct MountInfo {
 }
 
 impl MountInfo {
+    /// The table of this thread. Empty without `/proc`.
+    pub fn own() -> Vec<MountInfo> {
+        MountInfo::parse_all(&Namespace::read_proc("thread-self/mountinfo").unwrap_or_default())
+    }
+
     /// The table of the process with this directory in `/proc`. Empty if it cannot be read.
     pub fn all_of(process: &Path) -> Vec<MountInfo> {
         MountInfo::parse_all(&std::fs::read(process.join("mountinfo")).unwrap_or_default())
@@ -186,7 +192,7 @@ pub fn unescape(field: &[u8]) -> PathBuf {
 
 /// All mounts. Of several mounts at one path, the uppermost comes last. Empty without /proc.
 pub fn mounts() -> Vec<MountEntry> {
-    mounts_of(Path::new("/proc/thread-self"))
+    MountInfo::own().into_iter().map(MountEntry::from).collect()
 }
 
 pub fn mounts_of(process: &Path) -> Vec<MountEntry> {

@@ -29,7 +29,7 @@ pub enum LocalView {
 impl MountTable {
     /// The table of this thread, which counts as that of the host.
     pub fn own() -> MountTable {
-        MountTable::of(Path::new("/proc/thread-self"))
+        MountTable(MountInfo::own())
     }
 
     /// `process` is a directory in `/proc`.

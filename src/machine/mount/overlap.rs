@@ -236,8 +236,8 @@ fn bind(name: &str) -> std::io::Result<UnixDatagram> {
 
 fn refusal(other: &Path) -> ExitError {
     ExitError::failed(format!(
-        "{} shows the same files, and `mv` or `cp` of a file onto itself through two mounts would destroy it; use one \
-         mount, and `mount --bind` for other places, or accept that risk with the option nosharecache",
+        "{} shows the same files, and `mv` or `cp` of a file onto itself through two mounts would destroy it; unmount \
+         it, or show it here with `mount --bind`, or accept that risk with the option nosharecache",
         other.display()
     ))
 }
@@ -256,11 +256,14 @@ impl Announcement {
     }
 }
 
+fn socket_table() -> String {
+    String::from_utf8_lossy_owned(Namespace::read_proc("net/unix").unwrap_or_default())
+}
+
 /// The announcements and the claims of this network namespace.
 fn sockets() -> Vec<Announcement> {
-    let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
     let parse = |line: &str| Announcement::parse(line, ANNOUNCEMENT).or_else(|| Announcement::parse(line, CLAIM));
-    String::from_utf8_lossy(&sockets).lines().filter_map(parse).collect()
+    socket_table().lines().filter_map(parse).collect()
 }
 
 /// Sockets in other network namespaces cannot be seen.
@@ -270,17 +273,15 @@ pub fn is_announced(mount: &table::MountEntry) -> bool {
 
 /// Includes the mounts that were unmounted lazily.
 pub fn announced_devices() -> BTreeSet<Device> {
-    let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
     let device = |line: &str| Some(Announcement::parse(line, ANNOUNCEMENT)?.device);
-    String::from_utf8_lossy(&sockets).lines().filter_map(device).collect()
+    socket_table().lines().filter_map(device).collect()
 }
 
 /// Whether process `pid` holds the mount's socket. Its command line would not be enough: after a lazy unmount, several
 /// processes name the same mount point.
 pub fn is_served_by(mount: &table::MountEntry, pid: u32) -> bool {
-    let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
     let name = format!(" @{ANNOUNCEMENT}/{}/", mount.device);
-    let sockets = String::from_utf8_lossy(&sockets);
+    let sockets = socket_table();
     // The inode of a socket is the field before its name.
     let Some((before_name, _)) = sockets.lines().find_map(|line| line.split_once(&name)) else { return false };
     let Some(inode) = before_name.rsplit(' ').next() else { return false };

@@ -389,8 +389,9 @@ fn a_mount_can_be_made_in_another_mount_namespace() {
     let (point, source) = (cluster.point("m"), format!("{}:/", cluster.address));
     let ready = cluster.directory.path().join("ready");
     let script = include_str!("commands/keep-namespace.sh");
-    let inside = cluster.spawn(Command::new("unshare").args(["-m", "sh", "-c", script, "sh"]).arg(&ready));
-    let inside = inside.id().to_string();
+    // As in a container, `/proc` there does not show the mount's process. unshare(1) itself has that mount namespace too.
+    let container = ["--mount-proc", "--pid", "--fork", "--kill-child", "sh", "-c", script, "sh"];
+    let inside = cluster.spawn(Command::new("unshare").args(container).arg(&ready)).id().to_string();
     wait_for("the namespace", || ready.exists().then_some(()));
     assert_eq!(helper(&cluster, &[&source, text(&point), "-N", &inside]).0, Some(0));
     assert_eq!(mounted_at(&point), None, "it is mounted in this namespace");

@@ -6,14 +6,11 @@
 //! * If that copy fails too, Perl removes a target that has changed meanwhile.
 //! * Java's `Files.move` with `REPLACE_EXISTING` removes the target, and renames again.
 //!
-//! So the process whose rename has failed cannot remove the target. A *copier* cannot write or replace the target
-//! either. That is each process whose group has since opened the source for reading: rsync and pipes read in one
+//! So the process whose rename has failed cannot remove the target. A *copier* cannot write, create or replace the
+//! target either. That is each process whose group has since opened the source for reading: rsync and pipes read in one
 //! process, and write in another. Both rules end when the condition is set again or removed, when the source is
-//! deleted, when the thread renames another file to the target, or a minute after the last use of the source. The
-//! source itself stays usable, because Java opens it to set its attributes.
-//!
-//! Decision: only the process whose rename has failed is kept from creating a missing target. A later command of its
-//! script, such as install(1), may have removed the target before it became a copier. A refusal would leave no file.
+//! deleted, or a minute after its last use. The source itself stays usable, because Java opens it to set its
+//! attributes.
 
 use crate::callers::UNKNOWN_THREAD;
 use crate::callers::process::{Process, Ticks};
@@ -31,7 +28,7 @@ impl Call {
     /// Whatever the error was, the program may now try its fallback.
     pub(super) async fn note_failed_rename(&self, source: Ino, target: Location) {
         if self.has_condition(source).await != Ok(false) {
-            self.mounted.files.failed_renames().insert(source, target, self.process(), self.tid);
+            self.mounted.files.failed_renames().insert(source, target, self.process());
         }
     }
 
@@ -64,33 +61,28 @@ impl Call {
         if is_refused { self.refuse_if_conditional(rename.source).await } else { Ok(()) }
     }
 
-    /// `EBUSY` if the caller's rename to this name has failed, and the caller has become a copier.
-    pub(super) async fn check_creation_keeps_condition(&self, at: &Location) -> Result<(), Errno> {
-        for rename in self.mounted.files.failed_renames().matching(|rename| rename.target == *at) {
-            if self.is_renamer(&rename).await && self.is_copier(&rename).await {
-                Box::pin(self.refuse_if_conditional(rename.source)).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// `EBUSY` if a copier gives the name of its target to a file without a condition.
-    pub(super) async fn check_new_name_keeps_target(&self, at: &Location, file: Ino) -> Result<(), Errno> {
+    /// `EBUSY` if a copier gives the name of its target to a file without a condition. `None`: the file is new.
+    pub(super) async fn check_new_name_keeps_target(&self, at: &Location, file: Option<Ino>) -> Result<(), Errno> {
         for rename in self.mounted.files.failed_renames().matching(|rename| rename.target == *at) {
             Box::pin(self.check_not_naming_copy(file, &rename)).await?;
         }
         Ok(())
     }
 
-    async fn check_not_naming_copy(&self, file: Ino, rename: &FailedRename) -> Result<(), Errno> {
-        let is_refused = self.is_copier(rename).await && !self.has_condition(file).await?;
-        if is_refused { self.refuse_if_conditional(rename.source).await } else { Ok(()) }
+    async fn check_not_naming_copy(&self, file: Option<Ino>, rename: &FailedRename) -> Result<(), Errno> {
+        if !self.is_copier(rename).await {
+            return Ok(());
+        }
+        match file {
+            Some(file) if self.has_condition(file).await? => Ok(()),
+            _ => self.refuse_if_conditional(rename.source).await,
+        }
     }
 
     /// `EBUSY` if the caller's rename to this name has failed, or if the caller is a copier.
     pub(super) async fn check_removal_keeps_target(&self, at: &Location) -> Result<(), Errno> {
         for rename in self.mounted.files.failed_renames().matching(|rename| rename.target == *at) {
-            if self.is_renamer(&rename).await || self.is_copier(&rename).await {
+            if is_among(self.process(), &[rename.renamer]).await || self.is_copier(&rename).await {
                 Box::pin(self.refuse_if_conditional(rename.source)).await?;
             }
         }
@@ -150,10 +142,6 @@ impl Call {
 
     fn process_group(&self) -> Seen {
         Seen { id: proc::number(self.tid, "NSpgid:").unwrap_or(UNKNOWN_THREAD), at: Ticks::now() }
-    }
-
-    async fn is_renamer(&self, rename: &FailedRename) -> bool {
-        is_among(self.process(), &[rename.renamer]).await
     }
 
     async fn is_copier(&self, rename: &FailedRename) -> bool {

@@ -68,7 +68,7 @@ impl Call {
 
     pub async fn create(&self, parent: Ino, name: &OsStr, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
         let location = translate::location(parent, name)?;
-        self.check_creation_keeps_condition(&location).await?;
+        self.check_new_name_keeps_target(&location, None).await?;
         let CreateMode { mode, umask } = mode;
         let make = Command::Make { parent, name: location.name.clone(), node: NewNode::File, mode, umask };
         match self.try_submit(make).await {

@@ -49,7 +49,7 @@ impl Call {
         let mut source = None;
         let renamed = self.rename_until_unraced(from, to.clone(), options, nodes, &mut source).await;
         match (renamed, source) {
-            (Ok(()), Some(source)) => self.mounted.files.failed_renames().note_success(source, &to, self.tid),
+            (Ok(()), Some(source)) => self.mounted.files.failed_renames().remove(source),
             // Boxed: most requests do not need this future.
             (Err(_), Some(source)) => Box::pin(self.note_failed_rename(source, to)).await,
             (_, None) => {}
@@ -70,7 +70,7 @@ impl Call {
         loop {
             let moved = self.find(&from, freshness).await?;
             *source = Some(moved.ino);
-            self.check_new_name_keeps_target(&to, moved.ino).await?;
+            self.check_new_name_keeps_target(&to, Some(moved.ino)).await?;
             let target = self.find_target(&to, options, freshness).await?;
             self.check_remove(from.parent, &moved).await?;
             if let Target::Replaced(found) | Target::Exchanged(found) = &target {
