@@ -28,6 +28,8 @@ pub struct FailedRename {
     pub renamer: Seen,
     /// The process groups that have opened the source for reading since the failure.
     pub readers: Vec<Seen>,
+    /// Since the failure, another process has removed the target on this mount.
+    pub is_target_removed: bool,
     /// When the rename has last failed, or its source was last opened.
     used: Instant,
 }
@@ -42,13 +44,27 @@ impl FailedRenames {
         let same = renames.iter_mut().find(|rename| rename.source == source && rename.target == target);
         if let Some(rename) = same {
             rename.renamer = renamer;
+            rename.is_target_removed = false;
             rename.used = Instant::now();
             return;
         }
         if renames.len() >= RENAMES_MAX {
             renames.pop_front();
         }
-        renames.push_back(FailedRename { source, target, renamer, readers: Vec::new(), used: Instant::now() });
+        renames.push_back(FailedRename {
+            source,
+            target,
+            renamer,
+            readers: Vec::new(),
+            is_target_removed: false,
+            used: Instant::now(),
+        });
+    }
+
+    pub fn note_removal(&self, name: &Location) {
+        for rename in self.recent().iter_mut().filter(|rename| rename.target == *name) {
+            rename.is_target_removed = true;
+        }
     }
 
     /// `reader` is called only if the file is the source of a failed rename.

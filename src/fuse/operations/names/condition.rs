@@ -11,6 +11,9 @@
 //! process, and write in another. Both rules end when the condition is set again or removed, when the source is
 //! deleted, or a minute after its last use. The source itself stays usable, because Java opens it to set its
 //! attributes.
+//!
+//! Decision: a later command of a script, such as install(1), may remove the target before it becomes a copier. It may
+//! then fill the free name, because a refusal would leave no file.
 
 use crate::callers::UNKNOWN_THREAD;
 use crate::callers::process::{Process, Ticks};
@@ -20,9 +23,21 @@ use bytes::Bytes;
 use fuser::Errno;
 use keelfs_base::proc;
 use keelfs_fs::syntax::{self, Virtual};
-use keelfs_fs::{FileKind, Ino, Location};
+use keelfs_fs::{FileKind, Ino, Location, Name};
 use keelfs_proxy::ask;
 use std::ffi::OsStr;
+
+/// The kernel follows no more symbolic links in one path.
+const LINKS_MAX: usize = 40;
+
+/// A request that gives a name to a file.
+#[derive(Clone, Copy)]
+pub(super) struct Naming {
+    /// `None`: the file is new.
+    pub file: Option<Ino>,
+    /// The request replaces no file.
+    pub is_free: bool,
+}
 
 impl Call {
     /// Whatever the error was, the program may now try its fallback.
@@ -61,19 +76,20 @@ impl Call {
         if is_refused { self.refuse_if_conditional(rename.source).await } else { Ok(()) }
     }
 
-    /// `EBUSY` if a copier gives the name of its target to a file without a condition. `None`: the file is new.
-    pub(super) async fn check_new_name_keeps_target(&self, at: &Location, file: Option<Ino>) -> Result<(), Errno> {
+    /// `EBUSY` if a copier gives the name of its target to a file without a condition.
+    pub(super) async fn check_new_name_keeps_target(&self, at: &Location, naming: Naming) -> Result<(), Errno> {
         for rename in self.mounted.files.failed_renames().matching(|rename| rename.target == *at) {
-            Box::pin(self.check_not_naming_copy(file, &rename)).await?;
+            Box::pin(self.check_not_naming_copy(naming, &rename)).await?;
         }
         Ok(())
     }
 
-    async fn check_not_naming_copy(&self, file: Option<Ino>, rename: &FailedRename) -> Result<(), Errno> {
-        if !self.is_copier(rename).await {
+    async fn check_not_naming_copy(&self, naming: Naming, rename: &FailedRename) -> Result<(), Errno> {
+        let fills_own_gap = naming.is_free && rename.is_target_removed && !self.is_renamer(rename).await;
+        if fills_own_gap || !self.is_copier(rename).await {
             return Ok(());
         }
-        match file {
+        match naming.file {
             Some(file) if self.has_condition(file).await? => Ok(()),
             _ => self.refuse_if_conditional(rename.source).await,
         }
@@ -81,33 +97,34 @@ impl Call {
 
     /// `EBUSY` if the caller's rename to this name has failed, or if the caller is a copier.
     pub(super) async fn check_removal_keeps_target(&self, at: &Location) -> Result<(), Errno> {
-        for rename in self.mounted.files.failed_renames().matching(|rename| rename.target == *at) {
-            if is_among(self.process(), &[rename.renamer]).await || self.is_copier(&rename).await {
+        let failed_renames = self.mounted.files.failed_renames();
+        for rename in failed_renames.matching(|rename| rename.target == *at) {
+            if self.is_renamer(&rename).await || self.is_copier(&rename).await {
                 Box::pin(self.refuse_if_conditional(rename.source)).await?;
             }
         }
+        failed_renames.note_removal(at);
         Ok(())
     }
 
     /// The request to open a file has no name. Whether the kernel may have reached this file through `name`.
     async fn may_be_found_at(&self, ino: Ino, name: &Location) -> Result<bool, Errno> {
-        match self.ask_for_change(ask::lookup(name.parent, name.name.clone())).await {
-            Ok(found) if found.ino == ino => Ok(true),
-            Ok(found) if found.kind == FileKind::Symlink => self.may_lead_to(found.ino, ino).await,
-            // The file may have been replaced since the kernel's lookup. A copy into it would seem to succeed.
-            Ok(_) | Err(Errno::ENOENT | Errno::ESTALE) => {
-                Ok(self.ask_for_change(ask::attributes(ino)).await?.nlink == 0)
-            }
-            Err(errno) => Err(errno),
+        let Location { parent, mut name } = name.clone();
+        for _ in 0..LINKS_MAX {
+            let link = match self.ask_for_change(ask::lookup(parent, name)).await {
+                Ok(found) if found.ino == ino => return Ok(true),
+                Ok(found) if found.kind == FileKind::Symlink => found.ino,
+                // The file may have been replaced since the kernel's lookup. A copy into it would seem to succeed.
+                Ok(_) | Err(Errno::ENOENT | Errno::ESTALE) => {
+                    return Ok(self.ask_for_change(ask::attributes(ino)).await?.nlink == 0);
+                }
+                Err(errno) => return Err(errno),
+            };
+            // Only the kernel can resolve a path, so a link to another directory may lead to any file.
+            let Ok(next) = Name::new(&self.ask_for_change(ask::read_link(link)).await?) else { return Ok(true) };
+            name = next;
         }
-    }
-
-    /// Only the kernel can resolve a link, so this compares the last name of its target with that of the file.
-    async fn may_lead_to(&self, link: Ino, file: Ino) -> Result<bool, Errno> {
-        let target = self.ask_for_change(ask::read_link(link)).await?;
-        let Ok(path) = self.ask_for_change(ask::path(file)).await else { return Ok(true) };
-        let is_slash = |byte: &u8| *byte == b'/';
-        Ok(target.rsplit(is_slash).next() == path.rsplit(is_slash).next())
+        Ok(true)
     }
 
     async fn refuse_if_conditional(&self, source: Ino) -> Result<(), Errno> {
@@ -142,6 +159,10 @@ impl Call {
 
     fn process_group(&self) -> Seen {
         Seen { id: proc::number(self.tid, "NSpgid:").unwrap_or(UNKNOWN_THREAD), at: Ticks::now() }
+    }
+
+    async fn is_renamer(&self, rename: &FailedRename) -> bool {
+        is_among(self.process(), &[rename.renamer]).await
     }
 
     async fn is_copier(&self, rename: &FailedRename) -> bool {

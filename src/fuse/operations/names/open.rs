@@ -1,6 +1,7 @@
 //! Opens files, and creates the files that `open(2)` asks for. An open writes no entry to the log, so the mount [counts
 //! it](crate::files::handles).
 
+use super::condition::Naming;
 use super::entry::Entry;
 use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate::{self, CreateMode};
@@ -68,7 +69,7 @@ impl Call {
 
     pub async fn create(&self, parent: Ino, name: &OsStr, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
         let location = translate::location(parent, name)?;
-        self.check_new_name_keeps_target(&location, None).await?;
+        self.check_new_name_keeps_target(&location, Naming { file: None, is_free: true }).await?;
         let CreateMode { mode, umask } = mode;
         let make = Command::Make { parent, name: location.name.clone(), node: NewNode::File, mode, umask };
         match self.try_submit(make).await {

@@ -1,5 +1,6 @@
 //! `rename`, under the invariants of the [parent module](super).
 
+use super::condition::Naming;
 use crate::abi::errno::{CallKind, of_failure};
 use crate::abi::translate::RenameOptions;
 use crate::operations::call::Call;
@@ -70,8 +71,9 @@ impl Call {
         loop {
             let moved = self.find(&from, freshness).await?;
             *source = Some(moved.ino);
-            self.check_new_name_keeps_target(&to, Some(moved.ino)).await?;
             let target = self.find_target(&to, options, freshness).await?;
+            let is_free = matches!(target, Target::Free | Target::Unchecked);
+            self.check_new_name_keeps_target(&to, Naming { file: Some(moved.ino), is_free }).await?;
             self.check_remove(from.parent, &moved).await?;
             if let Target::Replaced(found) | Target::Exchanged(found) = &target {
                 self.check_remove(to.parent, found).await?;

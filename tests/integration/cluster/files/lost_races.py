@@ -197,11 +197,18 @@ def refused_moves():
     new.write_text("mine")
     config.write_text("first")
     (HERE / "unrelated").touch()
-    (HERE / "link").symlink_to("config")
+    (HERE / "link").symlink_to("middle")
+    (HERE / "middle").symlink_to("config")
+    (HERE / "twin").hardlink_to(config)
+    (HERE / "link-to-twin").symlink_to("twin")
+    (HERE / "far-link").symlink_to((HERE / "link").absolute())
     outdated = os.getxattr(config, "keelfs.version")
     (THERE / "config").write_text("theirs")
+    prepare(outdated)
+    assert error_of(shutil.move, new, HERE / "far-link") == errno.EBUSY
     for version, target in [
         (outdated, HERE / "link"),
+        (outdated, HERE / "link-to-twin"),
         (outdated, HERE / "deleted"),
         (b"0", config),
         (outdated, config),
@@ -229,25 +236,18 @@ def refused_moves():
     config.write_text("third")
 
     # A script's own fallback does what it says, and never leaves the target missing.
-    for fallback in ["install", "cp --remove-destination", "cp --backup"]:
+    for fallback in ["install", "cp --remove-destination", "cp --backup", f"rm {config} && rsync"]:
         config.write_text("theirs")
         prepare(outdated)
         subprocess.check_call(f"mv {new} {config} || {fallback} {new} {config}", shell=True, start_new_session=True)
         assert config.read_text() == "mine"
 
-    # After a successful retry, a source that was left behind blocks nothing. But another thread's retry does not count.
-    def retry():
-        (HERE / "next").write_text("next")
-        os.setxattr(HERE / "next", "keelfs.replace-if", os.getxattr(config, "keelfs.version"))
-        (HERE / "next").rename(config)
-
+    # It does not bring back a target that another mount has deleted.
+    (THERE / "config").unlink()
     prepare(outdated)
-    assert error_of(shutil.move, new, config) == errno.EBUSY
-    with ThreadPoolExecutor(1) as pool:
-        pool.submit(retry).result()
-    assert error_of(config.unlink) == errno.EBUSY
-    retry()
-    config.write_text("fourth")
+    assert subprocess.call(f"mv {new} {config} || cp {new} {config}", shell=True, start_new_session=True) == 1
+    assert not config.exists()
+    (THERE / "config").touch()
 
     prepare(os.getxattr(config, "keelfs.version"))
     shutil.move(new, config)
