@@ -14,7 +14,7 @@ use keelfs_client::TreePath;
 use keelfs_fs::{FileKind, Ino, SNAPSHOTS_NAME};
 use keelfs_machine::console::{for_stderr, shell_word, warn};
 use keelfs_machine::error::{Exit, ExitError, ExitResult};
-use keelfs_machine::mounted_path::{Mount, MountedPath, local_target, origin_at, our_mounts};
+use keelfs_machine::mounted_path::{Mount, MountedPath, answer_at, local_target, our_mounts};
 use keelfs_machine::remote::Remote;
 use rustix::fs::Statx;
 use std::io::ErrorKind;
@@ -73,9 +73,9 @@ async fn check_one_meaning(remote: &Remote, path: &TreePath) -> ExitResult {
         return Ok(());
     }
     let Some((mount, as_local_path)) = local_meaning(path) else { return Ok(()) };
-    // Programs can use no file of a mount that does not answer.
-    let Some(origin) = &mount.origin else { return Ok(()) };
-    if remote.cluster().await?.as_u128() != origin.cluster {
+    if let Some(origin) = &mount.origin
+        && remote.cluster().await?.as_u128() != origin.cluster
+    {
         return Ok(());
     }
     let scope = TreePath::new(&remote.client().scope())?;
@@ -120,7 +120,12 @@ fn local_meaning(path: &TreePath) -> Option<(Mount, Option<TreePath>)> {
         return Some((found.mount, whole));
     };
     let below_top = local.strip_prefix(&entry.path).ok()?;
-    let mount = Mount { origin: origin_at(entry.path.clone()), entry };
+    let origin = match answer_at(entry.path.clone()) {
+        // Programs can use no file of a dead mount. But one that is silent may go on at any moment.
+        Some(None) => return None,
+        answer => answer.flatten(),
+    };
+    let mount = Mount { origin, entry };
     let whole = mount.top().map(|top| top.join(below_top.as_os_str().as_bytes()));
     Some((mount, whole))
 }

@@ -70,6 +70,14 @@ done
 refused 'mount point' keelfs mkdir --parents "$PWD/mnt1/a/b"
 is 'config only' on_one_line ls "$twin"
 
+# A mount that is silent may go on at any moment.
+mounted silent "$NODE1" >said
+server=$(grep -oP 'process \K\d+' said)
+trap 'kill -CONT "$server" || true; end_mounts_and_processes' EXIT
+kill -STOP "$server"
+refused 'mount point' keelfs mkdir --parents "$PWD/silent/a"
+kill -CONT "$server"
+
 # A colon or a relative path says which file is meant.
 keelfs rm ":$PWD/mnt1/only"
 keelfs rm "$twin/config"
