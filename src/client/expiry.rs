@@ -61,9 +61,8 @@ impl Client {
     /// The time until this name of a file is removed. A folder's deadline spares the names outside folders.
     async fn seconds_left_at(&self, path: &TreePath, file: Attributes) -> Result<Option<u64>, Failure> {
         let Some(seconds) = self.seconds_left(file.ino).await? else { return Ok(None) };
-        // A scoped client cannot see the folders above its directory.
-        let may_be_outside = file.kind != FileKind::Directory && file.nlink > 1 && !self.proxy.nodes().is_scoped();
-        if may_be_outside && self.is_temporary(file.ino).await? && !self.is_in_folder(path).await? {
+        let has_other_names = file.kind != FileKind::Directory && file.nlink > 1;
+        if has_other_names && self.is_temporary(file.ino).await? && !self.may_be_in_folder(path).await? {
             return Ok(None);
         }
         Ok(Some(seconds))
@@ -75,7 +74,11 @@ impl Client {
         Ok(xattrs.iter().any(|(name, value)| name == "user.keelfs.expires" && syntax::strip_inside(value).is_some()))
     }
 
-    async fn is_in_folder(&self, path: &TreePath) -> Result<bool, Failure> {
+    /// Always true for a scoped client, which cannot see the folders above its directory.
+    pub(crate) async fn may_be_in_folder(&self, path: &TreePath) -> Result<bool, Failure> {
+        if self.proxy.nodes().is_scoped() {
+            return Ok(true);
+        }
         let Some((parent, _)) = path.split() else { return Ok(false) };
         let mut directory = self.resolve(&parent).await?.ino;
         while !is_folder(&self.ask(ask::details(directory)).await?.xattrs) {

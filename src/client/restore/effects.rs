@@ -103,6 +103,11 @@ pub fn parent_of(path: &[u8]) -> Option<&[u8]> {
     Some(&path[..end])
 }
 
+/// The directories above a path, up to the top.
+pub fn parents_of(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::successors(parent_of(path), |path| parent_of(path))
+}
+
 /// The effects of replacing the live tree at `top` with the restored one, sorted by path.
 pub fn of_replacement(top: &TreePath, live: &PathMap<Attributes>, restored: &PathMap<RestoredName>) -> Vec<Effect> {
     let mut effects = PathMap::new();

@@ -3,7 +3,7 @@
 //! A later member replaces an earlier one with the same path. And in an increment, a directory lists its names, which
 //! deletes all others.
 
-use super::effects::{PathMap, parent_of};
+use super::effects::{PathMap, parents_of};
 use super::tasks::Failed;
 use keelfs_archive::{ListedName, MemberKind};
 use std::collections::HashSet;
@@ -55,7 +55,7 @@ impl<T: Clone> MemberTree<T> {
     }
 
     fn add_missing_parents(&mut self, path: &[u8]) {
-        for parent in std::iter::successors(parent_of(path), |path| parent_of(path)) {
+        for parent in parents_of(path) {
             if self.names.contains_key(parent) {
                 break;
             }
@@ -72,10 +72,6 @@ impl<T: Clone> MemberTree<T> {
             Described::Member(value) => Some(value),
             Described::ImpliedDirectory => None,
         }
-    }
-
-    pub fn members(&self) -> impl Iterator<Item = &T> {
-        self.names.values().filter_map(Described::member)
     }
 
     /// All names below a directory, by their paths from there.

@@ -5,18 +5,20 @@
 //!
 //! * A name cannot come back if its directory has been replaced with a file.
 //! * A name is left out if it would put a database and its [journal](super::journals) together at different ages.
-//! * A hard link whose file still exists under another name becomes a link to that file again, and not a copy.
+//! * A hard link whose file still exists under another name becomes a link to that file again, and not a copy,
+//!   [unless that would change an expiry](Target::may_link).
 
-use super::effects::{ChangeDetector, PathMap, list, parent_of};
+use super::effects::{ChangeDetector, PathMap, list, parent_of, parents_of};
 use super::journals::{JournalAge, JournalNames, Journals};
+use super::renewed::is_of_folder;
 use super::steps::{default_ttl, expiry};
-use crate::expiry::is_folder;
+use crate::expiry::{is_folder, unless_deleted};
 use crate::{Client, Result, TreePath};
 use bytes::Bytes;
 use keelfs_fs::ExpiryChange;
 use keelfs_fs::{Attributes, FileKind, Ino, LogIndex, Refusal};
 use keelfs_proxy::{Failure, ask};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 #[derive(Default)]
 pub struct Missing {
@@ -38,6 +40,20 @@ pub struct Target<'a> {
     /// What is at the path now.
     pub found: Option<Attributes>,
     pub destination: Destination,
+    /// The names that come back must not expire.
+    pub no_expiry: bool,
+}
+
+impl Target<'_> {
+    /// All names of a file share one deadline. So a link could not bring back a folder deadline without changing that of
+    /// the live names, and an expiry that the live file has got since would remove the restored name too.
+    async fn may_link(&self, source: Ino, live: Ino) -> Result<bool, Failure> {
+        let expiry_of = async |ino| Ok::<_, Failure>(expiry(&self.client.ask(ask::details(ino)).await?.xattrs)?);
+        let (saved, current) = (expiry_of(source).await?, expiry_of(live).await?);
+        let is_own = |expiry| matches!(expiry, Some(ExpiryChange::At { .. }));
+        let may_expire = is_own(saved) && !self.no_expiry;
+        Ok(!is_of_folder(saved) && !is_of_folder(current) && (may_expire || !is_own(current)))
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -78,16 +94,24 @@ impl Missing {
 
         let Some(old_top) = old.get(&b""[..]) else { return Ok(missing) };
         let detector = ChangeDetector::of(target.client, old_top, target.found.as_ref()).await?;
+        // In a restore to another path, an equal file is unrelated to the source.
+        let may_get_link = |source: &&Attributes| has_links(source) && target.destination.is_former_path();
+        let mut unlinked: HashSet<Ino> =
+            missing.restored.values().filter(may_get_link).map(|source| source.ino).collect();
         for (path, found) in &live {
-            match old.get(path).filter(|source| detector.is_unchanged(path, source, found)) {
-                Some(source) => missing.link_to_unchanged(source, found, target.destination),
-                None => missing.is_mixed = true,
+            // The live file is then the same inode as the source, or an equal copy that has taken its place.
+            let Some(source) = old.get(path).filter(|source| detector.is_unchanged(path, source, found)) else {
+                missing.is_mixed = true;
+                continue;
+            };
+            if unlinked.remove(&source.ino) && unless_deleted(target.may_link(source.ino, found.ino).await)? {
+                missing.links.insert(source.ino, found.ino);
             }
         }
 
         // The loop above finds a file to link to only if the file is unchanged, and still has a name in the target.
         if let Destination::FormerPath { snapshot } = target.destination {
-            let newer = missing.link_to_originals(target.client, snapshot).await?;
+            let newer = missing.link_to_originals(&target, snapshot).await?;
             missing.leave_out_conflicts_with(&newer, journals, target.path, snapshot).await?;
         }
         Ok(missing)
@@ -118,8 +142,7 @@ impl Missing {
     }
 
     async fn find_live_folders(&mut self, client: &Client, live: &PathMap<Attributes>) -> Result<(), Failure> {
-        let above =
-            self.restored.keys().flat_map(|path| std::iter::successors(parent_of(path), |path| parent_of(path)));
+        let above = self.restored.keys().flat_map(|path| parents_of(path));
         for path in above.filter(|path| !path.is_empty()).collect::<BTreeSet<_>>() {
             let Some(directory) = live.get(path) else { continue };
             let xattrs = client.ask(ask::details(directory.ino)).await?.xattrs;
@@ -128,14 +151,6 @@ impl Missing {
             }
         }
         Ok(())
-    }
-
-    /// `unchanged` is the same inode as `source`, or an equal copy that has taken its place. In a restore to another
-    /// path, an equal file is unrelated to the source.
-    fn link_to_unchanged(&mut self, source: &Attributes, unchanged: &Attributes, destination: Destination) {
-        if has_links(source) && destination.is_former_path() {
-            self.links.insert(source.ino, unchanged.ino);
-        }
     }
 
     /// Whether the parent of this path is a directory after the restore.
@@ -151,7 +166,7 @@ impl Missing {
     /// Returns the linked originals whose content has changed since the snapshot, by the inodes of their sources.
     async fn link_to_originals(
         &mut self,
-        client: &Client,
+        target: &Target<'_>,
         since: LogIndex,
     ) -> Result<HashMap<Ino, Attributes>, Failure> {
         let mut newer = HashMap::new();
@@ -159,10 +174,9 @@ impl Missing {
             if self.links.contains_key(&source.ino) {
                 continue;
             }
-            match client.ask(ask::attributes(source.ino.live())).await {
+            match target.client.ask(ask::attributes(source.ino.live())).await {
                 Ok(original) if original.nlink > 0 => {
-                    // An expiry that the original has got since would remove the restored name too.
-                    if has_own_expiry(client, original.ino).await? && !has_own_expiry(client, source.ino).await? {
+                    if !target.may_link(source.ino, original.ino).await? {
                         continue;
                     }
                     self.links.insert(source.ino, original.ino);
@@ -253,9 +267,4 @@ fn exceeds(limit: Option<u64>, used: u64, added: u64) -> bool {
 
 fn has_links(file: &Attributes) -> bool {
     file.kind != FileKind::Directory && file.nlink > 1
-}
-
-async fn has_own_expiry(client: &Client, ino: Ino) -> Result<bool, Failure> {
-    let xattrs = client.ask(ask::details(ino)).await?.xattrs;
-    Ok(matches!(expiry(&xattrs)?, Some(ExpiryChange::At { .. })))
 }

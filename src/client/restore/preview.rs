@@ -4,11 +4,14 @@
 //! tree.
 
 use super::PIECE_BYTES;
-use super::effects::{Effect, PathMap, RestoredName, list, of_replacement};
+use super::effects::{Effect, PathMap, RestoredName, list, of_replacement, parents_of};
 use super::member_tree::{Described, MemberTree};
+use super::renewed::{has_entries, is_due};
+use super::staging::Plan;
 use super::steps::is_record;
 use super::steps::{self, EPHEMERAL};
 use super::tasks::Failed;
+use crate::expiry::is_folder;
 use crate::{Client, TreePath};
 use keelfs_archive::{Content, Item, Member, MemberKind, Segment};
 use keelfs_fs::{Attributes, FileKind};
@@ -76,13 +79,21 @@ impl Preview {
     }
 
     /// After the last archive: how many of the restored files have expired, and so would be deleted again at once.
-    pub fn expired_files(&self) -> usize {
-        self.tree.members().filter(|hashed| hashed.is_expired_file()).count()
+    pub fn expired_files(&self, plan: &Plan) -> usize {
+        let is_file = |path: &[u8]| self.tree.member(path).is_some_and(|hashed| hashed.kind() != FileKind::Directory);
+        self.expired_paths(plan).iter().filter(|path| is_file(path)).count()
     }
 
-    /// Whether one of these files has this path.
-    pub fn has_expired(&self, path: &[u8]) -> bool {
-        self.tree.member(path).is_some_and(HashedMember::is_expired_file)
+    /// The paths of these files, and of the empty directories that would expire too.
+    pub fn expired_paths(&self, plan: &Plan) -> Vec<Vec<u8>> {
+        let xattrs = |path: &[u8]| self.tree.member(path).map_or(&[][..], |hashed| &hashed.member.xattrs);
+        let is_expired = |path: &&Vec<u8>| {
+            let is_in_folder =
+                plan.keeps_folder_deadlines() || parents_of(path).any(|parent| is_folder(xattrs(parent)));
+            let expiry = steps::expiry(xattrs(path)).unwrap_or_default();
+            is_due(expiry, is_in_folder) && !has_entries(&self.tree.names, path)
+        };
+        self.tree.names.keys().filter(is_expired).cloned().collect()
     }
 
     /// After the last archive: what a restore to `top` would change. This reads the contents of those live files that
@@ -120,10 +131,6 @@ impl HashedMember {
 
     fn is_ephemeral_file(&self) -> bool {
         steps::expiry(&self.member.xattrs) == Ok(EPHEMERAL) && self.kind() != FileKind::Directory
-    }
-
-    fn is_expired_file(&self) -> bool {
-        steps::expiry(&self.member.xattrs).is_ok_and(steps::has_passed) && self.kind() != FileKind::Directory
     }
 
     async fn is_unchanged(&self, client: &Client, found: Option<&Attributes>) -> Result<bool, Failure> {

@@ -1,10 +1,12 @@
 //! Keeps a restore from replacing a file by a copy that expires at once.
 //!
-//! A file that outlives its saved deadline was renewed or spared since. Its restore would only delete it.
+//! A file that outlives its saved deadline was renewed or spared since. Its restore would only delete it. The same holds
+//! for a directory that was saved without entries.
 
-use super::effects::list;
+use super::effects::{PathMap, list};
+use super::steps::has_passed;
 use crate::{Client, Error, Result, TreePath};
-use keelfs_fs::FileKind;
+use keelfs_fs::ExpiryChange;
 
 /// The names of the options that a refusal advises.
 pub struct ExpiryOptions<'a> {
@@ -12,18 +14,21 @@ pub struct ExpiryOptions<'a> {
     pub delete_expiring: &'a str,
 }
 
-/// Fail if `target` has a file at a path at which the archives have one whose deadline has passed.
+/// Fail if `target` has one of the paths at which the restored copy would expire at once.
 pub async fn check_renewed(
     live: &Client,
     target: &TreePath,
-    has_expired: impl Fn(&[u8]) -> bool,
+    expired: &[Vec<u8>],
     options: &ExpiryOptions<'_>,
 ) -> Result {
+    if expired.is_empty() {
+        return Ok(());
+    }
     let failed = |failure| Error::call("restore", target, &failure);
     let found = live.find(target).await.map_err(failed)?;
     let names = list(live, found).await.map_err(failed)?;
-    match names.iter().find(|(path, file)| file.kind != FileKind::Directory && has_expired(path)) {
-        Some((path, _)) => Err(refusal(target, path, options)),
+    match expired.iter().filter(|path| names.contains_key(*path)).min() {
+        Some(path) => Err(refusal(target, path, options)),
         None => Ok(()),
     }
 }
@@ -36,4 +41,20 @@ pub(super) fn refusal(target: &TreePath, path: &[u8], options: &ExpiryOptions) -
         target.join(path)
     );
     Error::other(why).during("restore", target)
+}
+
+/// Whether the restored name goes at once, unless it is a directory with entries. `is_in_folder`: a saved folder
+/// deadline applies to this name.
+pub(super) fn is_due(expiry: Option<ExpiryChange>, is_in_folder: bool) -> bool {
+    has_passed(expiry) && (is_in_folder || !is_of_folder(expiry))
+}
+
+pub(super) fn is_of_folder(expiry: Option<ExpiryChange>) -> bool {
+    matches!(expiry, Some(ExpiryChange::InsideAt { .. }))
+}
+
+pub(super) fn has_entries<T>(tree: &PathMap<T>, path: &[u8]) -> bool {
+    let prefix = if path.is_empty() { Vec::new() } else { [path, b"/"].concat() };
+    let mut later = tree.range(prefix.clone()..).map(|(other, _)| other).filter(|other| *other != path);
+    later.next().is_some_and(|other| other.starts_with(&prefix))
 }

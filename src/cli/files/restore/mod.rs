@@ -54,8 +54,11 @@ async fn run(
     let replaces_files = !plan.old_names.is_empty();
     let was_saved_here =
         first_start.as_ref().is_some_and(|start| guard::saved_path(start, args) == remote.whole_path(path));
-    let protects_expiring = was_saved_here && !args.delete_expiring;
-    if let Some(start) = last_start.as_ref().filter(|start| protects_expiring && start.of_snapshot) {
+    if let Some(start) = &last_start
+        && was_saved_here
+        && start.of_snapshot
+        && !args.delete_expiring
+    {
         check_archive_of_snapshot(tree, path, start, EXPIRY_OPTIONS.delete_expiring).await?;
     }
     plan.inherits_expiry = !was_saved_here && !args.no_expiry;
@@ -70,7 +73,12 @@ async fn run(
         source.drops_expiries = args.no_expiry;
     }
     if args.dry_run {
-        return dry_run(tree, path, entry, sources, protects_expiring, output).await;
+        let preview = preview(sources).await?;
+        if !args.delete_expiring {
+            check_renewed(tree, path, &preview.expired_paths(&plan), &EXPIRY_OPTIONS).await?;
+        }
+        let expired = preview.expired_files(&plan);
+        return show_dry_run(tree, path, entry, preview, expired, output).await;
     }
 
     let archives = sources.len();
@@ -89,8 +97,8 @@ async fn run(
     let fill = async {
         let (members, last_archive) = load(&mut upload, sources).await?;
         expired = upload.choose_expiries();
-        if protects_expiring && expired > 0 {
-            check_renewed(tree, path, |name| upload.has_expired(name), &EXPIRY_OPTIONS).await?;
+        if !args.delete_expiring {
+            check_renewed(tree, path, &upload.expired_paths(), &EXPIRY_OPTIONS).await?;
         }
         let top = upload.finish().await.map_err(|failed| failed.in_archive(&last_archive))?;
         Ok((members, top))
@@ -111,14 +119,7 @@ async fn run(
     })
 }
 
-async fn dry_run(
-    tree: &Client,
-    path: &TreePath,
-    entry: Option<u64>,
-    sources: Vec<OpenArchive>,
-    protects_expiring: bool,
-    output: Output,
-) -> ExitResult {
+async fn preview(sources: Vec<OpenArchive>) -> ExitResult<Preview> {
     let mut preview = Preview::default();
     for source in sources {
         let name = source.name.clone();
@@ -127,10 +128,17 @@ async fn dry_run(
             preview.add(item).map_err(|failed| failed.in_archive(&name))?;
         }
     }
-    let expired = preview.expired_files();
-    if protects_expiring && expired > 0 {
-        check_renewed(tree, path, |name| preview.has_expired(name), &EXPIRY_OPTIONS).await?;
-    }
+    Ok(preview)
+}
+
+async fn show_dry_run(
+    tree: &Client,
+    path: &TreePath,
+    entry: Option<u64>,
+    preview: Preview,
+    expired: usize,
+    output: Output,
+) -> ExitResult {
     let effects = preview.effects(tree, path).await.map_err(|failure| ExitError::call("compare", path, &failure))?;
     if !output.json {
         report::print(&effects)?;

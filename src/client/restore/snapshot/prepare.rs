@@ -44,7 +44,7 @@ impl Snapshot {
         let names = list(&live, Some(source)).await.map_err(unreadable)?;
         let missing = match existing {
             Existing::Keep => {
-                let target = Target { client: &live, path: to, found, destination };
+                let target = Target { client: &live, path: to, found, destination, no_expiry };
                 Some(Missing::of(&names, target).await.map_err(failed)?)
             }
             Existing::Refuse | Existing::Replace => None,

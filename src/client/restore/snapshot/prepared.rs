@@ -1,15 +1,18 @@
 //! A restore from a snapshot that is ready to run, and what it tells the user beforehand: its warnings and its effects.
 
-use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, of_replacement};
+use crate::expiry::is_folder;
+use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, of_replacement, parents_of};
 use crate::restore::missing::Missing;
 use crate::restore::omitted;
-use crate::restore::renewed::{self, ExpiryOptions};
+use crate::restore::renewed::{self, ExpiryOptions, has_entries, is_due};
 use crate::restore::staging::Plan;
 use crate::restore::steps::{expiry, has_passed};
 use crate::{Client, Error, Existing, OptionNames, Result, TreePath};
+use bytes::Bytes;
 use keelfs_fs::*;
 use keelfs_proxy::ask;
-use std::collections::HashSet;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 
 const LEFT_OUT_SHOWN_MAX: usize = 10;
 
@@ -71,23 +74,51 @@ impl Restore {
 
     /// A file that would be replaced by a copy that expires at once, although it has been renewed or spared since.
     async fn find_renewed(&self) -> Result<Option<&Vec<u8>>> {
-        if self.existing != Existing::Replace || self.no_expiry || self.inherits_expiry {
+        if self.existing != Existing::Replace || self.no_expiry {
             return Ok(None);
         }
         let detector = self.change_detector().await?;
         let live_inodes: HashSet<Ino> = self.replaced.values().map(|file| file.ino).collect();
+        let keeps_folder_deadlines = self.keeps_folder_deadlines().await?;
+        let mut folders = HashMap::new();
         for (path, saved) in &self.names {
             let is_live = self.replaced.contains_key(path) || live_inodes.contains(&saved.ino.live());
-            if saved.kind == FileKind::Directory || !is_live || !detector.has_differed(path) {
+            if !is_live || !detector.has_differed(path) || has_entries(&self.names, path) {
                 continue;
             }
-            let details = self.live.ask(ask::details(saved.ino)).await;
-            let xattrs = details.map_err(|failure| Error::call("restore", &self.to, &failure))?.xattrs;
-            if expiry(&xattrs).is_ok_and(has_passed) {
+            let expiry = expiry(&self.xattrs_of(saved).await?).unwrap_or_default();
+            if !has_passed(expiry) {
+                continue;
+            }
+            if is_due(expiry, keeps_folder_deadlines || self.is_in_saved_folder(path, &mut folders).await?) {
                 return Ok(Some(path));
             }
         }
         Ok(None)
+    }
+
+    /// As [`Plan::keeps_folder_deadlines`], also for a single file.
+    pub(super) async fn keeps_folder_deadlines(&self) -> Result<bool> {
+        let may_be_in_folder = self.live.may_be_in_folder(&self.to).await;
+        Ok(may_be_in_folder.map_err(|failure| Error::call("restore", &self.to, &failure))? && !self.inherits_expiry)
+    }
+
+    /// `folders` tells for each directory that was examined before whether it is a folder.
+    async fn is_in_saved_folder(&self, path: &[u8], folders: &mut HashMap<Ino, bool>) -> Result<bool> {
+        for directory in parents_of(path).filter_map(|parent| self.names.get(parent)) {
+            if let Entry::Vacant(unknown) = folders.entry(directory.ino) {
+                unknown.insert(is_folder(&self.xattrs_of(directory).await?));
+            }
+            if folders[&directory.ino] {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn xattrs_of(&self, saved: &Attributes) -> Result<Vec<(Bytes, Bytes)>> {
+        let details = self.live.ask(ask::details(saved.ino)).await;
+        Ok(details.map_err(|failure| Error::call("restore", &self.to, &failure))?.xattrs)
     }
 
     pub fn warnings(&self, options: &OptionNames) -> Vec<String> {

@@ -7,8 +7,9 @@
 use super::prepared::Restore;
 use crate::restore::databases::Databases;
 use crate::restore::effects::PathMap;
+use crate::restore::renewed::is_due;
 use crate::restore::staging::{Observer, Plan, Staging};
-use crate::restore::steps::{StepSender, drop_expiry, expired_warning, expiry, has_passed};
+use crate::restore::steps::{StepSender, drop_expiry, expired_warning, expiry};
 use crate::restore::tasks::in_task;
 use crate::restore::tasks::{Failed, shortened};
 use crate::restore::upload::{SavedAttributes, Top, Upload};
@@ -199,7 +200,9 @@ impl Restore {
         let (ino, Some(expiry)) = built? else { return Ok(()) };
         let set = steps.submit(Command::SetExpiry { ino, expiry }).await;
         set.map_err(|failure| Error::from(failure).and("the file is restored, but not its expiry"))?;
-        self.warn_of_expired::<O>(has_passed(Some(expiry)).into());
+        // Only a warning depends on this, and the file is restored by now.
+        let is_in_folder = self.keeps_folder_deadlines().await.unwrap_or(true);
+        self.warn_of_expired::<O>(is_due(Some(expiry), is_in_folder).into());
         Ok(())
     }
 

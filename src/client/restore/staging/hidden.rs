@@ -49,7 +49,11 @@ impl Staging {
         let headroom = checks_limits.then(|| self.headroom());
         let attributes = self.default_attributes();
         let kept_default_ttl = if self.plan.is_backup { Vec::new() } else { default_ttl(&attributes.xattrs) };
-        let expiry_rules = ExpiryRules { inherits: self.plan.inherits_expiry, kept_default_ttl };
+        let expiry_rules = ExpiryRules {
+            inherits: self.plan.inherits_expiry,
+            keeps_folder_deadlines: self.plan.keeps_folder_deadlines(),
+            kept_default_ttl,
+        };
         Upload::new(self.steps.clone(), self.ino(), attributes, headroom, expiry_rules)
     }
 

@@ -26,6 +26,7 @@ pub struct Plan {
     /// Whether a folder for temporary files gives its expiry to the restored files that have none. Not so at the path
     /// at which they were saved, where they were permanent.
     pub inherits_expiry: bool,
+    may_be_in_folder: bool,
     /// Set if the restored tree is a partial copy of this directory in a snapshot.
     pub(in crate::restore) partial_copy_of: Option<Ino>,
     /// The live inodes that the partial copy leaves as they are.
@@ -65,11 +66,18 @@ impl Plan {
             None => Plan::for_rename(client, path, is_backup).await?,
         };
 
+        plan.may_be_in_folder = client.may_be_in_folder(path).await.map_err(failed)?;
+
         // The room in the quotas only lets an upload fail early. The publishing command checks the quotas in any case.
         if let Some(ino) = plan.lowest_lasting_quota(client).await.map_err(failed)? {
             plan.space = client.ask(ask::space(ino)).await.ok();
         }
         Ok(plan)
+    }
+
+    /// Whether a saved folder deadline removes a restored name even if no folder is restored above that name.
+    pub fn keeps_folder_deadlines(&self) -> bool {
+        self.may_be_in_folder && !self.inherits_expiry
     }
 
     async fn for_exchange(
@@ -93,6 +101,7 @@ impl Plan {
             is_backup,
             tolerated: Tolerated::Nobody,
             inherits_expiry: false,
+            may_be_in_folder: false,
             partial_copy_of: None,
             kept: HashSet::new(),
         })
@@ -115,6 +124,7 @@ impl Plan {
             is_backup,
             tolerated: Tolerated::Nobody,
             inherits_expiry: false,
+            may_be_in_folder: false,
             partial_copy_of: None,
             kept: HashSet::new(),
         })

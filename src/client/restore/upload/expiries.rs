@@ -8,6 +8,7 @@ use super::attributes::SavedAttributes;
 use super::names::IfFile;
 use super::tree::{Child, Directory, TOP, Upload};
 use crate::expiry::is_folder;
+use crate::restore::renewed::{is_due, is_of_folder};
 use crate::restore::steps::{self, is_virtual};
 use crate::restore::tasks::Failed;
 use bytes::Bytes;
@@ -43,22 +44,44 @@ impl Upload {
             top.is_described = false;
         }
 
-        let (in_saved_folders, outside) = self.split_by_saved_folders();
         if self.expiry_rules.inherits {
+            let (in_saved_folders, outside) = self.split_by_saved_folders();
             for child in outside.difference(&in_saved_folders) {
                 self.drop_folder_deadline(*child);
             }
         }
-        outside.union(&in_saved_folders).filter(|child| self.is_expired(**child)).count()
+        self.expired().iter().filter(|(_, child)| matches!(child, Child::File(_))).count()
     }
 
-    /// Whether one of the files that [`Upload::choose_expiries`] has counted has this path.
-    pub fn has_expired(&self, path: &[u8]) -> bool {
-        self.find(path).is_some_and(|child| self.is_expired(child))
+    /// After [`Upload::choose_expiries`]: the paths of these files, and of the empty directories that expire too.
+    pub fn expired_paths(&self) -> Vec<Vec<u8>> {
+        self.expired().into_iter().map(|(path, _)| path).collect()
     }
 
-    fn is_expired(&self, child: Child) -> bool {
-        matches!(child, Child::File(file) if steps::has_passed(self.files[file].expiry))
+    fn expired(&self) -> Vec<(Vec<u8>, Child)> {
+        let mut expired = Vec::new();
+        let mut unvisited = vec![(Vec::new(), TOP, self.expiry_rules.keeps_folder_deadlines)];
+        while let Some((prefix, directory, is_below_folder)) = unvisited.pop() {
+            let directory = &self.directories[directory];
+            let is_in_folder = is_below_folder || is_folder(&directory.metadata.xattrs);
+            for (name, child) in &directory.entries {
+                if let Child::Directory(below) = *child
+                    && !self.directories[below].entries.is_empty()
+                {
+                    unvisited.push(([&prefix, &**name, b"/"].concat(), below, is_in_folder));
+                } else if is_due(self.expiry_of(*child), is_in_folder) {
+                    expired.push(([&prefix, &**name].concat(), *child));
+                }
+            }
+        }
+        expired
+    }
+
+    fn expiry_of(&self, child: Child) -> Option<ExpiryChange> {
+        match child {
+            Child::File(file) => self.files[file].expiry,
+            Child::Directory(directory) => steps::expiry(&self.directories[directory].metadata.xattrs).ok()?,
+        }
     }
 
     /// The inodes with a name in a saved folder, and those with a name elsewhere.
@@ -79,18 +102,14 @@ impl Upload {
     }
 
     fn drop_folder_deadline(&mut self, child: Child) {
-        let is_of_folder = |expiry| matches!(expiry, Some(ExpiryChange::InsideAt { .. }));
+        if !is_of_folder(self.expiry_of(child)) {
+            return;
+        }
         match child {
             // The file has a provisional deadline, which must be removed.
-            Child::File(file) if is_of_folder(self.files[file].expiry) => {
-                self.files[file].expiry = Some(ExpiryChange::Clear);
-            }
-            Child::File(_) => {}
+            Child::File(file) => self.files[file].expiry = Some(ExpiryChange::Clear),
             Child::Directory(directory) => {
-                let xattrs = &mut self.directories[directory].metadata.xattrs;
-                if steps::expiry(xattrs).is_ok_and(is_of_folder) {
-                    xattrs.retain(|(name, _)| !is_virtual(name, Virtual::Expires));
-                }
+                self.directories[directory].metadata.xattrs.retain(|(name, _)| !is_virtual(name, Virtual::Expires));
             }
         }
     }

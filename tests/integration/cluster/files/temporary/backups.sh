@@ -84,6 +84,20 @@ keelfs snapshot restore site /site --to /mirror --missing
 is 'folder:/uploads/linked folder:/uploads/photo' expiries /mirror
 test "$(keelfs ttl /mirror/uploads/photo)" -gt 3600
 
+# A missing hard link of an expiring file comes back with its own saved expiry or none, and changes no other.
+mkdir -p mnt1/host/daily
+set_attribute default-ttl '1h inside' mnt1/host/daily
+echo a | tee mnt1/host/daily/{1,exported}
+ln mnt1/host/daily/{1,2}
+ln mnt1/host/{daily/exported,original}
+keelfs snapshot create daily
+rm mnt1/host/daily/{1,exported}
+keelfs snapshot restore daily /host --missing
+is 'folder:/daily/1 folder:/daily/2 folder:/daily/exported' expiries /host
+rm mnt1/host/daily/1
+keelfs snapshot restore daily /host --missing --no-expiry
+is 'folder:/daily/2 folder:/daily/exported' expiries /host
+
 # An incremental backup notices the end of the folder.
 keelfs backup /copy --to before.tar
 setfattr -x keelfs.default-ttl mnt1/copy/tmp

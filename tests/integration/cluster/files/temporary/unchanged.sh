@@ -67,18 +67,54 @@ for path in /copy /copy/locked; do
     refused 'would delete /copy/locked' keelfs snapshot restore late $path --replace --force
 done
 
-# Nor does the restore of a backup, or a rollback of the copy that the advice has made.
-for restore in 'restore late.tar /copy' 'snapshot restore late /copy'; do
-    read -ra replace <<<"keelfs $restore --replace --force"
+# refuses_to_lose PATH ARGUMENT…: the restore first makes a copy without expiry, as its advice says.
+refuses_to_lose() {
+    local replace=(keelfs "${@:2}" --replace --force)
     "${replace[@]}" --no-expiry
-    refused 'would delete /copy/locked' "${replace[@]}" --dry-run
-    refused 'would delete /copy/locked' "${replace[@]}"
-    is '' find mnt1/copy -name '.keelfs-*'
-    test -e mnt1/copy/locked
+    refused "would delete $1," "${replace[@]}" --dry-run
+    refused "would delete $1," "${replace[@]}"
+    is '' find mnt1 -name '.keelfs-*'
+    test -e "mnt1$1"
     "${replace[@]}" --delete-expiring
-    soon test ! -e mnt1/copy/locked
+    soon test ! -e "mnt1$1"
     "${replace[@]}"
+}
+
+# Nor does the restore of a backup, or one to another path.
+for target in /copy /kept; do
+    refuses_to_lose $target/locked restore late.tar $target
+    refuses_to_lose $target/locked snapshot restore late /copy --to $target
 done
+
+# The same holds for an empty directory. Until the snapshot, an entry that snapshots omit keeps it, and a lock keeps the hard link.
+mkdir mnt1/{jobs,idle,outside}
+set_attribute default-ttl '1s inside' mnt1/jobs
+touch mnt1/{idle/entry,outside/linked}
+set_attribute ttl 1h mnt1/idle/entry
+set_attribute ephemeral session mnt1/idle/entry
+exec 8<mnt1/outside/linked
+flock 8
+mv mnt1/idle mnt1/jobs
+ln mnt1/outside/linked mnt1/jobs
+keelfs snapshot create idle
+keelfs backup /jobs --snapshot idle --to jobs.tar
+keelfs backup /outside --to outside.tar
+exec 8<&-
+soon test ! -e mnt1/jobs/linked
+# The saved deadlines are rounded up to seconds.
+sleep 1
+rm mnt1/jobs/idle/entry
+refuses_to_lose /jobs/idle restore jobs.tar /jobs
+refuses_to_lose /jobs/idle snapshot restore idle /jobs
+
+# A folder's deadline spares a name outside, and a file that is restored to another path without its folder.
+for restore in 'restore outside.tar /outside'{,' --dry-run'} 'snapshot restore idle /'{outside{,/linked},'jobs/linked --to /later/single'}; do
+    echo changed >mnt1/outside/linked
+    # shellcheck disable=SC2086 # several words
+    keelfs $restore --replace --force 2>said
+    no_match expired said
+done
+is none keelfs ttl --recursive /outside
 
 # The permission to write does not suffice for a default.
 chmod 755 .
