@@ -196,6 +196,24 @@ remount_node() {
     await_workers
 }
 
+# wait_for_healthy_container MACHINE OTHER: the other machine does not reboot while a container fails its health check.
+wait_for_healthy_container() {
+    # Docker runs the check with /bin/sh.
+    on "$1" docker run --detach --name ailing --restart always --volume /srv/shared/app:/data --volume /bin/bash:/bin/sh:ro \
+        --health-cmd 'test -e /data/well' --health-interval 1s app sleep infinity >>installation
+    # The wait lasts longer than that for any new container.
+    on "$2" keelfs reboot --timeout 20s &>reboot-output && violation "$2 reboots beside an unhealthy container"
+    grep --quiet 'no healthy container ailing' reboot-output || violation "reboot does not name the container: $(cat reboot-output)"
+    prints 'reboots wait, because .* ailing' "$2" keelfs status
+    on "$2" touch /srv/shared/app/well
+    await "no reboot waits" has_no_obstacle "$2"
+    on "$1" docker rm --force ailing >>installation
+}
+
+has_no_obstacle() {
+    on "$1" keelfs status >last-status && ! grep 'reboots wait' last-status
+}
+
 # reboot_with_containers MACHINE…
 reboot_with_containers() {
     power_off "$@"
