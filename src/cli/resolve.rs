@@ -28,6 +28,9 @@ const USE_TREE_PATH: &str = "give its path in the tree, which begins with a slas
 const IN_SNAPSHOT: &str =
     "it is in a snapshot; read or copy it with cat(1), ls(1) or cp(1), or see `keelfs snapshot --help`";
 
+const SILENT_PATH: &str = "on this machine it leads into a mount that does not answer, and may mean another file there; \
+                           see `keelfs status`, or put a colon before a path of the tree";
+
 pub async fn path(args: &RemoteArgs, given: &GivenPath) -> ExitResult<(Remote, TreePath)> {
     let (remote, mut paths) = all(args, [given]).await?;
     Ok((remote, paths.remove(0)))
@@ -72,7 +75,7 @@ async fn check_one_meaning(remote: &Remote, path: &TreePath) -> ExitResult {
     if path.spelling().has_colon {
         return Ok(());
     }
-    let Some((mount, as_local_path)) = local_meaning(path) else { return Ok(()) };
+    let Some((mount, as_local_path)) = local_meaning(path, remote.timeout)? else { return Ok(()) };
     if let Some(origin) = &mount.origin
         && remote.cluster().await?.as_u128() != origin.cluster
     {
@@ -104,30 +107,35 @@ async fn check_one_meaning(remote: &Remote, path: &TreePath) -> ExitResult {
 
 /// The mount into which `path` leads if it is read as a local path, and the path there from the root of the whole tree.
 /// That path is unknown if the mount does not answer.
-fn local_meaning(path: &TreePath) -> Option<(Mount, Option<TreePath>)> {
+fn local_meaning(path: &TreePath, limit: Duration) -> ExitResult<Option<(Mount, Option<TreePath>)>> {
     let local: &Path = path.as_ref();
     let mounts: Vec<_> = our_mounts().collect();
     if mounts.is_empty() {
-        return None;
+        return Ok(None);
     }
 
     // The table of mounts comes first, because a walk in a mount needs a majority, and the permissions.
     let containing = mounts.into_iter().filter(|entry| local.starts_with(&entry.path));
     let Some(entry) = containing.max_by_key(|entry| entry.path.as_os_str().len()) else {
         // A symbolic link of this machine may lead into a mount.
-        let found = MountedPath::if_known(local)?;
-        let whole = found.whole();
-        return Some((found.mount, whole));
+        let found = match MountedPath::find(local, limit) {
+            Err(why) if why.kind() == ErrorKind::TimedOut => return Err(error(Exit::Unavailable, local, SILENT_PATH)),
+            found => found.unwrap_or_default(),
+        };
+        return Ok(found.map(|found| {
+            let whole = found.whole();
+            (found.mount, whole)
+        }));
     };
-    let below_top = local.strip_prefix(&entry.path).ok()?;
+    let below_top = local.strip_prefix(&entry.path).unwrap_or(local);
     let origin = match answer_at(entry.path.clone()) {
         // Programs can use no file of a dead mount. But one that is silent may go on at any moment.
-        Some(None) => return None,
+        Some(None) => return Ok(None),
         answer => answer.flatten(),
     };
     let mount = Mount { origin, entry };
     let whole = mount.top().map(|top| top.join(below_top.as_os_str().as_bytes()));
-    Some((mount, whole))
+    Ok(Some((mount, whole)))
 }
 
 /// Finds the mount of a local path. `None`: the argument is a path in the tree.

@@ -76,6 +76,8 @@ server=$(grep -oP 'process \K\d+' said)
 trap 'kill -CONT "$server" || true; end_mounts_and_processes' EXIT
 kill -STOP "$server"
 refused 'mount point' keelfs mkdir --parents "$PWD/silent/a"
+ln -s silent to-silent
+refused 'does not answer' keelfs mkdir --parents "$PWD/to-silent/a" --timeout 1s
 kill -CONT "$server"
 
 # A colon or a relative path says which file is meant.
