@@ -76,19 +76,21 @@ impl Client {
 
     /// Always true for a scoped client, which cannot see the folders above its directory.
     pub(crate) async fn may_be_in_folder(&self, path: &TreePath) -> Result<bool, Failure> {
-        if self.proxy.nodes().is_scoped() {
-            return Ok(true);
-        }
-        let Some((parent, _)) = path.split() else { return Ok(false) };
+        Ok(self.proxy.nodes().is_scoped() || self.seconds_of_folder(path).await?.is_some())
+    }
+
+    /// The duration of the nearest folder above a path.
+    pub(crate) async fn seconds_of_folder(&self, path: &TreePath) -> Result<Option<i64>, Failure> {
+        let Some((parent, _)) = path.split() else { return Ok(None) };
         let mut directory = self.resolve(&parent).await?.ino;
-        while !is_folder(&self.ask(ask::details(directory)).await?.xattrs) {
+        loop {
+            let seconds = folder_seconds(&self.ask(ask::details(directory)).await?.xattrs);
             let above = self.ask(ask::parent(directory)).await?.ino;
-            if above == directory {
-                return Ok(false);
+            if seconds.is_some() || above == directory {
+                return Ok(seconds);
             }
             directory = above;
         }
-        Ok(true)
     }
 
     /// A symbolic link has an expiry of its own, but the caller may mean that of the target.
@@ -177,8 +179,13 @@ impl Client {
 
 /// Whether these are the [details](ask::details) of a folder for temporary files.
 pub(crate) fn is_folder(xattrs: &[(Bytes, Bytes)]) -> bool {
-    let has_word = |value: &Bytes| value.ends_with(b" inside") || value.ends_with(b" unchanged");
-    xattrs.iter().any(|(name, value)| name == "user.keelfs.default-ttl" && has_word(value))
+    folder_seconds(xattrs).is_some()
+}
+
+fn folder_seconds(xattrs: &[(Bytes, Bytes)]) -> Option<i64> {
+    let (_, value) = xattrs.iter().find(|(name, _)| name == "user.keelfs.default-ttl")?;
+    let duration = value.strip_suffix(b" inside").or(value.strip_suffix(b" unchanged"))?;
+    Some(syntax::parse_duration_ns(duration).ok()?.div_ceil(1_000_000_000).cast_signed())
 }
 
 pub(super) fn unless_deleted<T: Default>(result: Result<T, Failure>) -> Result<T, Failure> {

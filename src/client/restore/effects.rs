@@ -122,6 +122,10 @@ pub fn of_replacement(top: &TreePath, live: &PathMap<Attributes>, restored: &Pat
 }
 
 pub fn join(directory: &[u8], entry: &DirectoryEntry) -> Vec<u8> {
+    join_name(directory, entry.name.as_bytes())
+}
+
+pub fn join_name(directory: &[u8], name: &[u8]) -> Vec<u8> {
     let slash: &[u8] = if directory.is_empty() { b"" } else { b"/" };
-    [directory, slash, entry.name.as_bytes()].concat()
+    [directory, slash, name].concat()
 }

@@ -6,7 +6,7 @@
 use super::PIECE_BYTES;
 use super::effects::{Effect, PathMap, RestoredName, list, of_replacement, parents_of};
 use super::member_tree::{Described, MemberTree};
-use super::renewed::{has_entries, is_due};
+use super::renewed::{is_due, note_name};
 use super::staging::Plan;
 use super::steps::is_record;
 use super::steps::{self, EPHEMERAL};
@@ -84,16 +84,17 @@ impl Preview {
         self.expired_paths(plan).iter().filter(|path| is_file(path)).count()
     }
 
-    /// The paths of these files, and of the empty directories that would expire too.
+    /// The paths of these files, and of the directories that would expire with them.
     pub fn expired_paths(&self, plan: &Plan) -> Vec<Vec<u8>> {
         let xattrs = |path: &[u8]| self.tree.member(path).map_or(&[][..], |hashed| &hashed.member.xattrs);
-        let is_expired = |path: &&Vec<u8>| {
+        let mut expired = PathMap::new();
+        for path in self.tree.names.keys() {
             let is_in_folder =
                 plan.keeps_folder_deadlines() || parents_of(path).any(|parent| is_folder(xattrs(parent)));
             let expiry = steps::expiry(xattrs(path)).unwrap_or_default();
-            is_due(expiry, is_in_folder) && !has_entries(&self.tree.names, path)
-        };
-        self.tree.names.keys().filter(is_expired).cloned().collect()
+            note_name(&mut expired, path.clone(), is_due(expiry, is_in_folder).then_some(()));
+        }
+        expired.into_keys().collect()
     }
 
     /// After the last archive: what a restore to `top` would change. This reads the contents of those live files that

@@ -1,9 +1,9 @@
 //! Keeps a restore from replacing a file by a copy that expires at once.
 //!
 //! A file that outlives its saved deadline was renewed or spared since. Its restore would only delete it. The same holds
-//! for a directory that was saved without entries.
+//! for a directory, unless one of its saved entries stays.
 
-use super::effects::{PathMap, list};
+use super::effects::{PathMap, list, parents_of};
 use super::steps::has_passed;
 use crate::{Client, Error, Result, TreePath};
 use keelfs_fs::ExpiryChange;
@@ -43,7 +43,7 @@ pub(super) fn refusal(target: &TreePath, path: &[u8], options: &ExpiryOptions) -
     Error::other(why).during("restore", target)
 }
 
-/// Whether the restored name goes at once, unless it is a directory with entries. `is_in_folder`: a saved folder
+/// Whether the restored name goes at once, or for a directory, as soon as it is empty. `is_in_folder`: a saved folder
 /// deadline applies to this name.
 pub(super) fn is_due(expiry: Option<ExpiryChange>, is_in_folder: bool) -> bool {
     has_passed(expiry) && (is_in_folder || !is_of_folder(expiry))
@@ -53,8 +53,11 @@ pub(super) fn is_of_folder(expiry: Option<ExpiryChange>) -> bool {
     matches!(expiry, Some(ExpiryChange::InsideAt { .. }))
 }
 
-pub(super) fn has_entries<T>(tree: &PathMap<T>, path: &[u8]) -> bool {
-    let prefix = if path.is_empty() { Vec::new() } else { [path, b"/"].concat() };
-    let mut later = tree.range(prefix.clone()..).map(|(other, _)| other).filter(|other| *other != path);
-    later.next().is_some_and(|other| other.starts_with(&prefix))
+/// Collects the names that go at once. Call this for each name after its directory, with `None` unless it [is due](is_due).
+pub(super) fn note_name<T>(expired: &mut PathMap<T>, path: Vec<u8>, due: Option<T>) {
+    match due {
+        Some(value) => _ = expired.insert(path, value),
+        // A name that stays keeps all directories above it.
+        None => parents_of(&path).for_each(|parent| _ = expired.remove(parent)),
+    }
 }

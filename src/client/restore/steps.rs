@@ -154,11 +154,14 @@ pub fn expired_warning(files: usize, source: &str, option: &str) -> Option<Strin
 
 /// Whether the restored file will be deleted again at once. An [`EPHEMERAL`] file is not restored at all.
 pub fn has_passed(expiry: Option<ExpiryChange>) -> bool {
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
     let Some(ExpiryChange::At { unix_seconds } | ExpiryChange::InsideAt { unix_seconds }) = expiry else {
         return false;
     };
-    unix_seconds <= now && expiry != EPHEMERAL
+    unix_seconds <= unix_now() && expiry != EPHEMERAL
+}
+
+pub fn unix_now() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64
 }
 
 /// Remove the deadline from these extended attributes, for `--no-expiry`. Two values of the expiry stay:

@@ -1,10 +1,12 @@
 //! A restore from a snapshot that is ready to run, and what it tells the user beforehand: its warnings and its effects.
 
 use crate::expiry::is_folder;
-use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, of_replacement, parents_of};
+use crate::restore::effects::{
+    ChangeDetector, Effect, EffectKind, PathMap, RestoredName, join_name, of_replacement, parents_of,
+};
 use crate::restore::missing::Missing;
 use crate::restore::omitted;
-use crate::restore::renewed::{self, ExpiryOptions, has_entries, is_due};
+use crate::restore::renewed::{self, ExpiryOptions, is_due};
 use crate::restore::staging::Plan;
 use crate::restore::steps::{expiry, has_passed};
 use crate::{Client, Error, Existing, OptionNames, Result, TreePath};
@@ -83,18 +85,35 @@ impl Restore {
         let mut folders = HashMap::new();
         for (path, saved) in &self.names {
             let is_live = self.replaced.contains_key(path) || live_inodes.contains(&saved.ino.live());
-            if !is_live || !detector.has_differed(path) || has_entries(&self.names, path) {
-                continue;
-            }
-            let expiry = expiry(&self.xattrs_of(saved).await?).unwrap_or_default();
-            if !has_passed(expiry) {
-                continue;
-            }
-            if is_due(expiry, keeps_folder_deadlines || self.is_in_saved_folder(path, &mut folders).await?) {
+            if is_live
+                && detector.has_differed(path)
+                && self.expires_at_once(path, keeps_folder_deadlines, &mut folders).await?
+            {
                 return Ok(Some(path));
             }
         }
         Ok(None)
+    }
+
+    /// Whether the restored name is due, and all names below it.
+    async fn expires_at_once(
+        &self,
+        top: &Vec<u8>,
+        keeps_folder_deadlines: bool,
+        folders: &mut HashMap<Ino, bool>,
+    ) -> Result<bool> {
+        let prefix = join_name(top, b"");
+        let below = self.names.range(prefix.clone()..).take_while(|(path, _)| path.starts_with(&prefix));
+        for (path, saved) in self.names.get_key_value(top).into_iter().chain(below) {
+            let expiry = expiry(&self.xattrs_of(saved).await?).unwrap_or_default();
+            // The first test spares most names the search for their folder.
+            if !has_passed(expiry)
+                || !is_due(expiry, keeps_folder_deadlines || self.is_in_saved_folder(path, folders).await?)
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// As [`Plan::keeps_folder_deadlines`], also for a single file.

@@ -27,6 +27,8 @@ pub struct Plan {
     /// at which they were saved, where they were permanent.
     pub inherits_expiry: bool,
     may_be_in_folder: bool,
+    /// The duration of the folder in which the target is.
+    pub(super) seconds_of_folder: Option<i64>,
     /// Set if the restored tree is a partial copy of this directory in a snapshot.
     pub(in crate::restore) partial_copy_of: Option<Ino>,
     /// The live inodes that the partial copy leaves as they are.
@@ -67,6 +69,7 @@ impl Plan {
         };
 
         plan.may_be_in_folder = client.may_be_in_folder(path).await.map_err(failed)?;
+        plan.seconds_of_folder = client.seconds_of_folder(path).await.map_err(failed)?;
 
         // The room in the quotas only lets an upload fail early. The publishing command checks the quotas in any case.
         if let Some(ino) = plan.lowest_lasting_quota(client).await.map_err(failed)? {
@@ -102,6 +105,7 @@ impl Plan {
             tolerated: Tolerated::Nobody,
             inherits_expiry: false,
             may_be_in_folder: false,
+            seconds_of_folder: None,
             partial_copy_of: None,
             kept: HashSet::new(),
         })
@@ -125,6 +129,7 @@ impl Plan {
             tolerated: Tolerated::Nobody,
             inherits_expiry: false,
             may_be_in_folder: false,
+            seconds_of_folder: None,
             partial_copy_of: None,
             kept: HashSet::new(),
         })

@@ -8,7 +8,8 @@ use super::attributes::SavedAttributes;
 use super::names::IfFile;
 use super::tree::{Child, Directory, TOP, Upload};
 use crate::expiry::is_folder;
-use crate::restore::renewed::{is_due, is_of_folder};
+use crate::restore::effects::{PathMap, join_name};
+use crate::restore::renewed::{is_due, is_of_folder, note_name};
 use crate::restore::steps::{self, is_virtual};
 use crate::restore::tasks::Failed;
 use bytes::Bytes;
@@ -49,30 +50,30 @@ impl Upload {
             for child in outside.difference(&in_saved_folders) {
                 self.drop_folder_deadline(*child);
             }
-        }
-        self.expired().iter().filter(|(_, child)| matches!(child, Child::File(_))).count()
-    }
-
-    /// After [`Upload::choose_expiries`]: the paths of these files, and of the empty directories that expire too.
-    pub fn expired_paths(&self) -> Vec<Vec<u8>> {
-        self.expired().into_iter().map(|(path, _)| path).collect()
-    }
-
-    fn expired(&self) -> Vec<(Vec<u8>, Child)> {
-        let mut expired = Vec::new();
-        let mut unvisited = vec![(Vec::new(), TOP, self.expiry_rules.keeps_folder_deadlines)];
-        while let Some((prefix, directory, is_below_folder)) = unvisited.pop() {
-            let directory = &self.directories[directory];
-            let is_in_folder = is_below_folder || is_folder(&directory.metadata.xattrs);
-            for (name, child) in &directory.entries {
-                if let Child::Directory(below) = *child
-                    && !self.directories[below].entries.is_empty()
-                {
-                    unvisited.push(([&prefix, &**name, b"/"].concat(), below, is_in_folder));
-                } else if is_due(self.expiry_of(*child), is_in_folder) {
-                    expired.push(([&prefix, &**name].concat(), *child));
-                }
+            for child in outside.intersection(&in_saved_folders) {
+                self.extend_folder_deadline(*child);
             }
+        }
+        self.expired().values().filter(|child| matches!(child, Child::File(_))).count()
+    }
+
+    /// After [`Upload::choose_expiries`]: the paths of these files, and of the directories that expire with them.
+    pub fn expired_paths(&self) -> Vec<Vec<u8>> {
+        self.expired().into_keys().collect()
+    }
+
+    fn expired(&self) -> PathMap<Child> {
+        let mut expired = PathMap::new();
+        let mut unvisited = vec![(Vec::new(), Child::Directory(TOP), self.expiry_rules.keeps_folder_deadlines)];
+        while let Some((path, child, is_in_folder)) = unvisited.pop() {
+            if let Child::Directory(directory) = child {
+                let Directory { entries, metadata, .. } = &self.directories[directory];
+                let has_entries_in_folder = is_in_folder || is_folder(&metadata.xattrs);
+                unvisited.extend(
+                    entries.iter().map(|(name, entry)| (join_name(&path, name), *entry, has_entries_in_folder)),
+                );
+            }
+            note_name(&mut expired, path, is_due(self.expiry_of(child), is_in_folder).then_some(child));
         }
         expired
     }
@@ -111,6 +112,15 @@ impl Upload {
             Child::Directory(directory) => {
                 self.directories[directory].metadata.xattrs.retain(|(name, _)| !is_virtual(name, Virtual::Expires));
             }
+        }
+    }
+
+    /// For a file with one name in a saved folder, and another that arrives in the folder of the target. They go together.
+    fn extend_folder_deadline(&mut self, child: Child) {
+        if let (Child::File(file), Some(seconds)) = (child, self.expiry_rules.seconds_of_folder)
+            && let Some(ExpiryChange::InsideAt { unix_seconds }) = &mut self.files[file].expiry
+        {
+            *unix_seconds = steps::unix_now().saturating_add(seconds).max(*unix_seconds);
         }
     }
 

@@ -38,6 +38,8 @@ pub struct Upload {
 pub struct ExpiryRules {
     /// See [`Plan::inherits_expiry`](crate::restore::Plan::inherits_expiry).
     pub inherits: bool,
+    /// The duration of the folder in which the target is.
+    pub seconds_of_folder: Option<i64>,
     /// See [`Plan::keeps_folder_deadlines`](crate::restore::Plan::keeps_folder_deadlines).
     pub keeps_folder_deadlines: bool,
     /// The `default-ttl` of the target, if the archive cannot say whether its top had one.

@@ -78,6 +78,7 @@ refuses_to_lose() {
     "${replace[@]}" --delete-expiring
     soon test ! -e "mnt1$1"
     "${replace[@]}"
+    soon test ! -e "mnt1$1"
 }
 
 # Nor does the restore of a backup, or one to another path.
@@ -86,25 +87,29 @@ for target in /copy /kept; do
     refuses_to_lose $target/locked snapshot restore late /copy --to $target
 done
 
-# The same holds for an empty directory. Until the snapshot, an entry that snapshots omit keeps it, and a lock keeps the hard link.
-mkdir mnt1/{jobs,idle,outside}
+# The same holds for a directory whose entries go too. Until the snapshot, an entry that snapshots omit keeps the directories, and a
+# lock keeps the hard link.
+mkdir -p mnt1/{jobs,idle/empty,outside}
 set_attribute default-ttl '1s inside' mnt1/jobs
-touch mnt1/{idle/entry,outside/linked}
-set_attribute ttl 1h mnt1/idle/entry
-set_attribute ephemeral session mnt1/idle/entry
+touch mnt1/{idle/empty/entry,outside/linked}
+set_attribute ttl 1h mnt1/idle/empty/entry
+set_attribute ephemeral session mnt1/idle/empty/entry
 exec 8<mnt1/outside/linked
 flock 8
 mv mnt1/idle mnt1/jobs
 ln mnt1/outside/linked mnt1/jobs
 keelfs snapshot create idle
 keelfs backup /jobs --snapshot idle --to jobs.tar
+keelfs backup /jobs/idle --snapshot idle --to idle.tar
 keelfs backup /outside --to outside.tar
+keelfs backup --snapshot idle --to all.tar
 exec 8<&-
 soon test ! -e mnt1/jobs/linked
 # The saved deadlines are rounded up to seconds.
 sleep 1
-rm mnt1/jobs/idle/entry
+rm mnt1/jobs/idle/empty/entry
 refuses_to_lose /jobs/idle restore jobs.tar /jobs
+refuses_to_lose /jobs/idle restore idle.tar /jobs/idle
 refuses_to_lose /jobs/idle snapshot restore idle /jobs
 
 # A folder's deadline spares a name outside, and a file that is restored to another path without its folder.
@@ -115,6 +120,10 @@ for restore in 'restore outside.tar /outside'{,' --dry-run'} 'snapshot restore i
     no_match expired said
 done
 is none keelfs ttl --recursive /outside
+
+# In another folder, that name gets the full time, although its file has a name in a saved folder too.
+keelfs restore all.tar /later/all
+test "$(keelfs ttl /later/all/outside/linked)" -gt 3600
 
 # The permission to write does not suffice for a default.
 chmod 755 .
