@@ -117,15 +117,7 @@ fn local_meaning(path: &TreePath, limit: Duration) -> ExitResult<Option<(Mount, 
     // The table of mounts comes first, because a walk in a mount needs a majority, and the permissions.
     let containing = mounts.into_iter().filter(|entry| local.starts_with(&entry.path));
     let Some(entry) = containing.max_by_key(|entry| entry.path.as_os_str().len()) else {
-        // A symbolic link of this machine may lead into a mount.
-        let found = match MountedPath::find(local, limit) {
-            Err(why) if why.kind() == ErrorKind::TimedOut => return Err(error(Exit::Unavailable, local, SILENT_PATH)),
-            found => found.unwrap_or_default(),
-        };
-        return Ok(found.map(|found| {
-            let whole = found.whole();
-            (found.mount, whole)
-        }));
+        return meaning_behind_link(local, limit);
     };
     let below_top = local.strip_prefix(&entry.path).unwrap_or(local);
     let origin = match answer_at(entry.path.clone()) {
@@ -136,6 +128,18 @@ fn local_meaning(path: &TreePath, limit: Duration) -> ExitResult<Option<(Mount, 
     let mount = Mount { origin, entry };
     let whole = mount.top().map(|top| top.join(below_top.as_os_str().as_bytes()));
     Ok(Some((mount, whole)))
+}
+
+/// As [`local_meaning`], for a path outside all mounts. A symbolic link of this machine may still lead into one.
+fn meaning_behind_link(local: &Path, limit: Duration) -> ExitResult<Option<(Mount, Option<TreePath>)>> {
+    match MountedPath::find(local, limit) {
+        Ok(Some(found)) => {
+            let whole = found.whole();
+            Ok(Some((found.mount, whole)))
+        }
+        Err(why) if why.kind() == ErrorKind::TimedOut => Err(error(Exit::Unavailable, local, SILENT_PATH)),
+        Ok(None) | Err(_) => Ok(None),
+    }
 }
 
 /// Finds the mount of a local path. `None`: the argument is a path in the tree.

@@ -62,7 +62,7 @@ impl Client {
     async fn seconds_left_at(&self, path: &TreePath, file: Attributes) -> Result<Option<u64>, Failure> {
         let Some(seconds) = self.seconds_left(file.ino).await? else { return Ok(None) };
         let has_other_names = file.kind != FileKind::Directory && file.nlink > 1;
-        if has_other_names && self.is_temporary(file.ino).await? && !self.may_be_in_folder(path).await? {
+        if has_other_names && self.is_temporary(file.ino).await? && !self.folder_above(path).await?.may_exist {
             return Ok(None);
         }
         Ok(Some(seconds))
@@ -74,13 +74,12 @@ impl Client {
         Ok(xattrs.iter().any(|(name, value)| name == "user.keelfs.expires" && syntax::strip_inside(value).is_some()))
     }
 
-    /// Always true for a scoped client, which cannot see the folders above its directory.
-    pub(crate) async fn may_be_in_folder(&self, path: &TreePath) -> Result<bool, Failure> {
-        Ok(self.proxy.nodes().is_scoped() || self.seconds_of_folder(path).await?.is_some())
+    pub(crate) async fn folder_above(&self, path: &TreePath) -> Result<FolderAbove, Failure> {
+        let seconds = self.seconds_of_folder(path).await?;
+        Ok(FolderAbove { seconds, may_exist: seconds.is_some() || self.proxy.nodes().is_scoped() })
     }
 
-    /// The duration of the nearest folder above a path.
-    pub(crate) async fn seconds_of_folder(&self, path: &TreePath) -> Result<Option<i64>, Failure> {
+    async fn seconds_of_folder(&self, path: &TreePath) -> Result<Option<i64>, Failure> {
         let Some((parent, _)) = path.split() else { return Ok(None) };
         let mut directory = self.resolve(&parent).await?.ino;
         loop {
@@ -175,6 +174,15 @@ impl Client {
         let number = std::str::from_utf8(&digits).ok().and_then(|digits| digits.parse().ok());
         number.map(Some).ok_or_else(|| Failure::Stopped(format!("the cluster's value of {attribute} is no number")))
     }
+}
+
+/// The nearest folder for temporary files above a path.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct FolderAbove {
+    /// Its duration. `None`: this client sees no such folder.
+    pub seconds: Option<i64>,
+    /// Always true for a scoped client, which cannot see the folders above its directory.
+    pub may_exist: bool,
 }
 
 /// Whether these are the [details](ask::details) of a folder for temporary files.

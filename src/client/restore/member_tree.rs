@@ -99,6 +99,6 @@ fn first_name(path: &[u8]) -> &[u8] {
     path.split(|byte| *byte == b'/').next().unwrap_or_default()
 }
 
-fn prefix_of(directory: &[u8]) -> Vec<u8> {
+pub(super) fn prefix_of(directory: &[u8]) -> Vec<u8> {
     if directory.is_empty() { Vec::new() } else { [directory, b"/"].concat() }
 }

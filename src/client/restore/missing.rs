@@ -45,8 +45,10 @@ pub struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// All names of a file share one deadline. So a link could not bring back a folder deadline without changing that of
-    /// the live names, and an expiry that the live file has got since would remove the restored name too.
+    /// All names of a file share one deadline. So a link would be wrong in two cases:
+    ///
+    /// * Either file has a folder deadline. Restoring the saved one would change that of the live names.
+    /// * The live file has its own expiry, but the restored name must have none.
     async fn may_link(&self, source: Ino, live: Ino) -> Result<bool, Failure> {
         let expiry_of = async |ino| Ok::<_, Failure>(expiry(&self.client.ask(ask::details(ino)).await?.xattrs)?);
         let (saved, current) = (expiry_of(source).await?, expiry_of(live).await?);
@@ -96,15 +98,15 @@ impl Missing {
         let detector = ChangeDetector::of(target.client, old_top, target.found.as_ref()).await?;
         // In a restore to another path, an equal file is unrelated to the source.
         let may_get_link = |source: &&Attributes| has_links(source) && target.destination.is_former_path();
-        let mut unlinked: HashSet<Ino> =
+        let mut without_link: HashSet<Ino> =
             missing.restored.values().filter(may_get_link).map(|source| source.ino).collect();
         for (path, found) in &live {
-            // The live file is then the same inode as the source, or an equal copy that has taken its place.
+            // An unchanged file is the same inode as its source, or an equal copy that has taken its place.
             let Some(source) = old.get(path).filter(|source| detector.is_unchanged(path, source, found)) else {
                 missing.is_mixed = true;
                 continue;
             };
-            if unlinked.remove(&source.ino) && unless_deleted(target.may_link(source.ino, found.ino).await)? {
+            if without_link.remove(&source.ino) && unless_deleted(target.may_link(source.ino, found.ino).await)? {
                 missing.links.insert(source.ino, found.ino);
             }
         }

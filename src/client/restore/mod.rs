@@ -46,7 +46,7 @@ pub use databases::Databases;
 pub use effects::{Effect, EffectKind, join};
 pub use omitted::check_archive_of_snapshot;
 pub use preview::Preview;
-pub use renewed::{ExpiryOptions, check_renewed};
+pub use renewed::{Expired, ExpiryOptions};
 pub use selection::{Selection, Selector};
 pub use staging::{Observer, Plan, Staging, bash_word};
 pub use steps::{drop_expiry, expired_warning, is_record};

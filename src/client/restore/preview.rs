@@ -6,7 +6,7 @@
 use super::PIECE_BYTES;
 use super::effects::{Effect, PathMap, RestoredName, list, of_replacement, parents_of};
 use super::member_tree::{Described, MemberTree};
-use super::renewed::{is_due, note_name};
+use super::renewed::{Expired, NameKind, is_due};
 use super::staging::Plan;
 use super::steps::is_record;
 use super::steps::{self, EPHEMERAL};
@@ -78,23 +78,19 @@ impl Preview {
         self.tree.add(path, &kind_with_names, HashedMember { member: Arc::new(member), hash: 0 })
     }
 
-    /// After the last archive: how many of the restored files have expired, and so would be deleted again at once.
-    pub fn expired_files(&self, plan: &Plan) -> usize {
-        let is_file = |path: &[u8]| self.tree.member(path).is_some_and(|hashed| hashed.kind() != FileKind::Directory);
-        self.expired_paths(plan).iter().filter(|path| is_file(path)).count()
-    }
-
-    /// The paths of these files, and of the directories that would expire with them.
-    pub fn expired_paths(&self, plan: &Plan) -> Vec<Vec<u8>> {
+    /// Call this after the last archive.
+    pub fn expired(&self, plan: &Plan) -> Expired {
         let xattrs = |path: &[u8]| self.tree.member(path).map_or(&[][..], |hashed| &hashed.member.xattrs);
-        let mut expired = PathMap::new();
+        let mut expired = Expired::default();
         for path in self.tree.names.keys() {
-            let is_in_folder =
-                plan.keeps_folder_deadlines() || parents_of(path).any(|parent| is_folder(xattrs(parent)));
+            let is_file = self.tree.member(path).is_some_and(|hashed| hashed.kind() != FileKind::Directory);
+            let kind = if is_file { NameKind::Other } else { NameKind::Directory };
+            let is_in_saved_folder = parents_of(path).any(|parent| is_folder(xattrs(parent)));
+            let is_in_folder = is_in_saved_folder || plan.keeps_folder_deadlines();
             let expiry = steps::expiry(xattrs(path)).unwrap_or_default();
-            note_name(&mut expired, path.clone(), is_due(expiry, is_in_folder).then_some(()));
+            expired.note(path.clone(), kind, is_due(expiry, is_in_folder));
         }
-        expired.into_keys().collect()
+        expired
     }
 
     /// After the last archive: what a restore to `top` would change. This reads the contents of those live files that

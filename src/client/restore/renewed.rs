@@ -1,7 +1,7 @@
 //! Keeps a restore from replacing a file by a copy that expires at once.
 //!
-//! A file that outlives its saved deadline was renewed or spared since. Its restore would only delete it. The same holds
-//! for a directory, unless one of its saved entries stays.
+//! A file that outlives its saved deadline was renewed or spared since. Its restore would only delete it. The same
+//! holds for a directory, unless one of its saved entries stays.
 
 use super::effects::{PathMap, list, parents_of};
 use super::steps::has_passed;
@@ -14,22 +14,46 @@ pub struct ExpiryOptions<'a> {
     pub delete_expiring: &'a str,
 }
 
-/// Fail if `target` has one of the paths at which the restored copy would expire at once.
-pub async fn check_renewed(
-    live: &Client,
-    target: &TreePath,
-    expired: &[Vec<u8>],
-    options: &ExpiryOptions<'_>,
-) -> Result {
-    if expired.is_empty() {
-        return Ok(());
+/// The restored names that the cluster would delete again at once.
+#[derive(Default)]
+pub struct Expired(PathMap<NameKind>);
+
+#[derive(PartialEq)]
+pub(super) enum NameKind {
+    Directory,
+    Other,
+}
+
+impl Expired {
+    /// Call this for each restored name, after its directory.
+    pub(super) fn note(&mut self, path: Vec<u8>, kind: NameKind, is_due: bool) {
+        if is_due {
+            self.0.insert(path, kind);
+            return;
+        }
+        // A name that stays keeps all directories above it.
+        for parent in parents_of(&path) {
+            self.0.remove(parent);
+        }
     }
-    let failed = |failure| Error::call("restore", target, &failure);
-    let found = live.find(target).await.map_err(failed)?;
-    let names = list(live, found).await.map_err(failed)?;
-    match expired.iter().filter(|path| names.contains_key(*path)).min() {
-        Some(path) => Err(refusal(target, path, options)),
-        None => Ok(()),
+
+    /// The number of the names that are no directories.
+    pub fn files(&self) -> usize {
+        self.0.values().filter(|kind| **kind == NameKind::Other).count()
+    }
+
+    /// Fail if one of the names still exists in `target`.
+    pub async fn check_none_renewed(&self, live: &Client, target: &TreePath, options: &ExpiryOptions<'_>) -> Result {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let failed = |failure| Error::call("restore", target, &failure);
+        let found = live.find(target).await.map_err(failed)?;
+        let names = list(live, found).await.map_err(failed)?;
+        match self.0.keys().find(|path| names.contains_key(*path)) {
+            Some(path) => Err(refusal(target, path, options)),
+            None => Ok(()),
+        }
     }
 }
 
@@ -51,13 +75,4 @@ pub(super) fn is_due(expiry: Option<ExpiryChange>, is_in_folder: bool) -> bool {
 
 pub(super) fn is_of_folder(expiry: Option<ExpiryChange>) -> bool {
     matches!(expiry, Some(ExpiryChange::InsideAt { .. }))
-}
-
-/// Collects the names that go at once. Call this for each name after its directory, with `None` unless it [is due](is_due).
-pub(super) fn note_name<T>(expired: &mut PathMap<T>, path: Vec<u8>, due: Option<T>) {
-    match due {
-        Some(value) => _ = expired.insert(path, value),
-        // A name that stays keeps all directories above it.
-        None => parents_of(&path).for_each(|parent| _ = expired.remove(parent)),
-    }
 }

@@ -28,7 +28,7 @@ pub struct FailedRename {
     pub renamer: Seen,
     /// The process groups that have opened the source for reading since the failure.
     pub readers: Vec<Seen>,
-    /// Since the failure, another process has removed the target on this mount.
+    /// Since the failure, a process on this mount was allowed to remove the target.
     pub is_target_removed: bool,
     /// When the rename has last failed, or its source was last opened.
     used: Instant,

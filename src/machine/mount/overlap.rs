@@ -83,8 +83,8 @@ impl MountedDirectory {
         if options.may_overlap { MountedDirectory { hashed_path: OVERLAPS_NOTHING.into(), ..self } } else { self }
     }
 
-    /// Calls `mount` with the namespace, unless a mount there overlaps this one. The claim lasts as long as the returned
-    /// socket exists.
+    /// Calls `mount` with the namespace, unless a mount there overlaps this one. The claim lasts as long as the
+    /// returned socket exists.
     pub(super) fn claim(
         &self,
         namespace: Namespace,

@@ -1,8 +1,9 @@
 //! Compares options with those of a running mount.
 //!
 //! A remount changes the kernel's flags, such as `ro`. The other options are *fixed* while the mount's process runs.
-//! mount(8) repeats them from fstab at each remount, so a fixed option is an error only if it differs, or if the line of
-//! fstab no longer has it. They are read from the command line of the process, because the mount itself may not respond.
+//! mount(8) repeats them from fstab at each remount. So a fixed option is an error only if it differs, or if the line
+//! of fstab no longer has it. They are read from the command line of the process, because the mount itself may not
+//! respond.
 
 use super::options::defaults;
 use super::overlap::is_served_by;

@@ -389,7 +389,8 @@ fn a_mount_can_be_made_in_another_mount_namespace() {
     let (point, source) = (cluster.point("m"), format!("{}:/", cluster.address));
     let ready = cluster.directory.path().join("ready");
     let script = include_str!("commands/keep-namespace.sh");
-    // As in a container, `/proc` there does not show the mount's process. unshare(1) itself has that mount namespace too.
+    // As in a container, `/proc` there does not show the mount's process. The process of unshare(1) is in that mount
+    // namespace too, so its id can name the namespace.
     let container = ["--mount-proc", "--pid", "--fork", "--kill-child", "sh", "-c", script, "sh"];
     let inside = cluster.spawn(Command::new("unshare").args(container).arg(&ready)).id().to_string();
     wait_for("the namespace", || ready.exists().then_some(()));

@@ -10,7 +10,7 @@ use crate::cli::output::{self, Output};
 use crate::cli::resolve;
 use keelfs_archive::{Item, SavedSchedule};
 use keelfs_client::restore::{
-    ExpiryOptions, Failed, Observer, Plan, Preview, Staging, Upload, check_archive_of_snapshot, check_renewed,
+    Expired, ExpiryOptions, Failed, Observer, Plan, Preview, Staging, Upload, check_archive_of_snapshot,
 };
 use keelfs_client::{Client, Error, Existing, TreePath};
 use keelfs_machine::console::{self, Progress};
@@ -72,13 +72,14 @@ async fn run(
     for source in &mut sources {
         source.drops_expiries = args.no_expiry;
     }
+    let check_renewed = async |expired: &Expired| {
+        if args.delete_expiring { Ok(()) } else { expired.check_none_renewed(tree, path, &EXPIRY_OPTIONS).await }
+    };
     if args.dry_run {
         let preview = preview(sources).await?;
-        if !args.delete_expiring {
-            check_renewed(tree, path, &preview.expired_paths(&plan), &EXPIRY_OPTIONS).await?;
-        }
-        let expired = preview.expired_files(&plan);
-        return show_dry_run(tree, path, entry, preview, expired, output).await;
+        let expired = preview.expired(&plan);
+        check_renewed(&expired).await?;
+        return show_dry_run(tree, path, entry, preview, expired.files(), output).await;
     }
 
     let archives = sources.len();
@@ -96,10 +97,9 @@ async fn run(
     let mut expired = 0;
     let fill = async {
         let (members, last_archive) = load(&mut upload, sources).await?;
-        expired = upload.choose_expiries();
-        if !args.delete_expiring {
-            check_renewed(tree, path, &upload.expired_paths(), &EXPIRY_OPTIONS).await?;
-        }
+        let expired_names = upload.choose_expiries();
+        check_renewed(&expired_names).await?;
+        expired = expired_names.files();
         let top = upload.finish().await.map_err(|failed| failed.in_archive(&last_archive))?;
         Ok((members, top))
     };

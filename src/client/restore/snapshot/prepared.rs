@@ -1,9 +1,8 @@
 //! A restore from a snapshot that is ready to run, and what it tells the user beforehand: its warnings and its effects.
 
 use crate::expiry::is_folder;
-use crate::restore::effects::{
-    ChangeDetector, Effect, EffectKind, PathMap, RestoredName, join_name, of_replacement, parents_of,
-};
+use crate::restore::effects::{ChangeDetector, Effect, EffectKind, PathMap, RestoredName, of_replacement, parents_of};
+use crate::restore::member_tree::prefix_of;
 use crate::restore::missing::Missing;
 use crate::restore::omitted;
 use crate::restore::renewed::{self, ExpiryOptions, is_due};
@@ -102,14 +101,15 @@ impl Restore {
         keeps_folder_deadlines: bool,
         folders: &mut HashMap<Ino, bool>,
     ) -> Result<bool> {
-        let prefix = join_name(top, b"");
+        let prefix = prefix_of(top);
         let below = self.names.range(prefix.clone()..).take_while(|(path, _)| path.starts_with(&prefix));
         for (path, saved) in self.names.get_key_value(top).into_iter().chain(below) {
             let expiry = expiry(&self.xattrs_of(saved).await?).unwrap_or_default();
-            // The first test spares most names the search for their folder.
-            if !has_passed(expiry)
-                || !is_due(expiry, keeps_folder_deadlines || self.is_in_saved_folder(path, folders).await?)
-            {
+            if !has_passed(expiry) {
+                return Ok(false);
+            }
+            let is_in_folder = keeps_folder_deadlines || self.is_in_saved_folder(path, folders).await?;
+            if !is_due(expiry, is_in_folder) {
                 return Ok(false);
             }
         }
@@ -118,8 +118,9 @@ impl Restore {
 
     /// As [`Plan::keeps_folder_deadlines`], also for a single file.
     pub(super) async fn keeps_folder_deadlines(&self) -> Result<bool> {
-        let may_be_in_folder = self.live.may_be_in_folder(&self.to).await;
-        Ok(may_be_in_folder.map_err(|failure| Error::call("restore", &self.to, &failure))? && !self.inherits_expiry)
+        let folder = self.live.folder_above(&self.to).await;
+        let folder = folder.map_err(|failure| Error::call("restore", &self.to, &failure))?;
+        Ok(folder.may_exist && !self.inherits_expiry)
     }
 
     /// `folders` tells for each directory that was examined before whether it is a folder.

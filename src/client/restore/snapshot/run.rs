@@ -157,7 +157,7 @@ impl Restore {
             progress(done);
         }
         upload.end_archive().await?;
-        *expired = upload.choose_expiries();
+        *expired = upload.choose_expiries().files();
         Ok((self.count(), upload.finish().await?))
     }
 

@@ -51,7 +51,7 @@ impl Staging {
         let kept_default_ttl = if self.plan.is_backup { Vec::new() } else { default_ttl(&attributes.xattrs) };
         let expiry_rules = ExpiryRules {
             inherits: self.plan.inherits_expiry,
-            seconds_of_folder: self.plan.seconds_of_folder,
+            seconds_of_folder: self.plan.folder_above.seconds,
             keeps_folder_deadlines: self.plan.keeps_folder_deadlines(),
             kept_default_ttl,
         };

@@ -1,5 +1,6 @@
 //! Looks at the target before anything is changed, and decides where the hidden directory goes.
 
+use crate::expiry::FolderAbove;
 use crate::restore::upload::SavedAttributes;
 use crate::restore::users::Tolerated;
 use crate::{Client, Error, ErrorKind, TreePath};
@@ -26,9 +27,7 @@ pub struct Plan {
     /// Whether a folder for temporary files gives its expiry to the restored files that have none. Not so at the path
     /// at which they were saved, where they were permanent.
     pub inherits_expiry: bool,
-    may_be_in_folder: bool,
-    /// The duration of the folder in which the target is.
-    pub(super) seconds_of_folder: Option<i64>,
+    pub(super) folder_above: FolderAbove,
     /// Set if the restored tree is a partial copy of this directory in a snapshot.
     pub(in crate::restore) partial_copy_of: Option<Ino>,
     /// The live inodes that the partial copy leaves as they are.
@@ -68,8 +67,7 @@ impl Plan {
             None => Plan::for_rename(client, path, is_backup).await?,
         };
 
-        plan.may_be_in_folder = client.may_be_in_folder(path).await.map_err(failed)?;
-        plan.seconds_of_folder = client.seconds_of_folder(path).await.map_err(failed)?;
+        plan.folder_above = client.folder_above(path).await.map_err(failed)?;
 
         // The room in the quotas only lets an upload fail early. The publishing command checks the quotas in any case.
         if let Some(ino) = plan.lowest_lasting_quota(client).await.map_err(failed)? {
@@ -79,8 +77,8 @@ impl Plan {
     }
 
     /// Whether a saved folder deadline removes a restored name even if no folder is restored above that name.
-    pub fn keeps_folder_deadlines(&self) -> bool {
-        self.may_be_in_folder && !self.inherits_expiry
+    pub(in crate::restore) fn keeps_folder_deadlines(&self) -> bool {
+        self.folder_above.may_exist && !self.inherits_expiry
     }
 
     async fn for_exchange(
@@ -104,8 +102,7 @@ impl Plan {
             is_backup,
             tolerated: Tolerated::Nobody,
             inherits_expiry: false,
-            may_be_in_folder: false,
-            seconds_of_folder: None,
+            folder_above: FolderAbove::default(),
             partial_copy_of: None,
             kept: HashSet::new(),
         })
@@ -128,8 +125,7 @@ impl Plan {
             is_backup,
             tolerated: Tolerated::Nobody,
             inherits_expiry: false,
-            may_be_in_folder: false,
-            seconds_of_folder: None,
+            folder_above: FolderAbove::default(),
             partial_copy_of: None,
             kept: HashSet::new(),
         })

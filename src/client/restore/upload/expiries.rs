@@ -8,8 +8,8 @@ use super::attributes::SavedAttributes;
 use super::names::IfFile;
 use super::tree::{Child, Directory, TOP, Upload};
 use crate::expiry::is_folder;
-use crate::restore::effects::{PathMap, join_name};
-use crate::restore::renewed::{is_due, is_of_folder, note_name};
+use crate::restore::effects::join_name;
+use crate::restore::renewed::{Expired, NameKind, is_due, is_of_folder};
 use crate::restore::steps::{self, is_virtual};
 use crate::restore::tasks::Failed;
 use bytes::Bytes;
@@ -36,9 +36,8 @@ impl Upload {
         self.directories[directory].is_described = true;
     }
 
-    /// Call this after the last archive. Returns how many of the restored files have expired, and so will be deleted
-    /// again at once.
-    pub fn choose_expiries(&mut self) -> usize {
+    /// Call this after the last archive.
+    pub fn choose_expiries(&mut self) -> Expired {
         let top = &mut self.directories[TOP];
         if !self.expiry_rules.kept_default_ttl.is_empty() && steps::default_ttl(&top.metadata.xattrs).is_empty() {
             top.metadata.xattrs.append(&mut self.expiry_rules.kept_default_ttl);
@@ -54,26 +53,24 @@ impl Upload {
                 self.extend_folder_deadline(*child);
             }
         }
-        self.expired().values().filter(|child| matches!(child, Child::File(_))).count()
+        self.expired()
     }
 
-    /// After [`Upload::choose_expiries`]: the paths of these files, and of the directories that expire with them.
-    pub fn expired_paths(&self) -> Vec<Vec<u8>> {
-        self.expired().into_keys().collect()
-    }
-
-    fn expired(&self) -> PathMap<Child> {
-        let mut expired = PathMap::new();
+    fn expired(&self) -> Expired {
+        let mut expired = Expired::default();
         let mut unvisited = vec![(Vec::new(), Child::Directory(TOP), self.expiry_rules.keeps_folder_deadlines)];
         while let Some((path, child, is_in_folder)) = unvisited.pop() {
-            if let Child::Directory(directory) = child {
-                let Directory { entries, metadata, .. } = &self.directories[directory];
-                let has_entries_in_folder = is_in_folder || is_folder(&metadata.xattrs);
-                unvisited.extend(
-                    entries.iter().map(|(name, entry)| (join_name(&path, name), *entry, has_entries_in_folder)),
-                );
+            let is_due = is_due(self.expiry_of(child), is_in_folder);
+            let Child::Directory(directory) = child else {
+                expired.note(path, NameKind::Other, is_due);
+                continue;
+            };
+            let Directory { entries, metadata, .. } = &self.directories[directory];
+            let has_entries_in_folder = is_in_folder || is_folder(&metadata.xattrs);
+            for (name, entry) in entries {
+                unvisited.push((join_name(&path, name), *entry, has_entries_in_folder));
             }
-            note_name(&mut expired, path, is_due(self.expiry_of(child), is_in_folder).then_some(child));
+            expired.note(path, NameKind::Directory, is_due);
         }
         expired
     }
@@ -115,7 +112,8 @@ impl Upload {
         }
     }
 
-    /// For a file with one name in a saved folder, and another that arrives in the folder of the target. They go together.
+    /// For a file with one name in a saved folder, and another that arrives in the folder of the target. The second
+    /// name gets that folder's full time, and a file has only one deadline.
     fn extend_folder_deadline(&mut self, child: Child) {
         if let (Child::File(file), Some(seconds)) = (child, self.expiry_rules.seconds_of_folder)
             && let Some(ExpiryChange::InsideAt { unix_seconds }) = &mut self.files[file].expiry

@@ -85,8 +85,8 @@ impl Call {
     }
 
     async fn check_not_naming_copy(&self, naming: Naming, rename: &FailedRename) -> Result<(), Errno> {
-        let fills_own_gap = naming.is_free && rename.is_target_removed && !self.is_renamer(rename).await;
-        if fills_own_gap || !self.is_copier(rename).await {
+        let refills_removed_name = naming.is_free && rename.is_target_removed && !self.is_renamer(rename).await;
+        if refills_removed_name || !self.is_copier(rename).await {
             return Ok(());
         }
         match naming.file {
