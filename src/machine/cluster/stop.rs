@@ -174,6 +174,10 @@ mod tests {
         assert!(refused.contains(&format!("as process {}:", std::process::id())), "{refused}");
         assert!(cluster.data(1).join("log").exists() && cluster.config_file().exists());
         drop(in_use);
+        // A child that another test has forked holds a copy of the lock until its `exec`. This waits for that.
+        let lock = fs::File::open(cluster.data(1).join("lock")).unwrap();
+        lock.lock().unwrap();
+        lock.unlock().unwrap();
         remove_cluster(&cluster).unwrap();
         let left: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(left, ["mine"]);
